@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::puts::{MIN_PUTS, Puts, is_named_log};
+use super::recorded_run::{Header, Point, REACTION_TIME, RecordedRun, format_value, list_ids};
 use super::roles::{Reign, Roles};
-use super::view::{Header, Point, REACTION_TIME, View, list, shown};
 use crate::record::exchange::Request;
 use crate::record::sight::{Edit, Scope, SourceLocation, Value};
 use crate::verdict::causes::{join_with_and, refuses, seconds};
@@ -39,7 +39,7 @@ pub(super) enum Rule {
 
 /// A broken rule.
 #[derive(Clone, Debug)]
-pub(super) struct Broken {
+pub(super) struct Violation {
     pub rule: Rule,
     pub point: Point,
     pub text: String,
@@ -50,57 +50,55 @@ pub(super) struct Broken {
 /// Checks that a replica had heard from a majority between the start of its election and becoming leader. Any message
 /// from another replica counts as a vote, so a violation is real whatever the messages mean. Returns the violation, or
 /// `None` if there is none or the recording cannot show one.
-pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Broken> {
+pub(super) fn votes(run: &RecordedRun<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Violation> {
     let (point, id) = (reign.start, reign.start.id);
-    let began = view.before_change(id, roles.election(view, reign)?);
+    let began = run.before_change(id, roles.election_start(run, reign)?);
     // `began` is the change of the term or role that seems to start the election. If that change directly follows
-    // another replica's message, the election may have started earlier. Some programs raise their term only when they
-    // win, and the variable may be a mere copy of a message's term.
-    let mut just_read =
-        view.reads_before(began).iter().rev().take_while(|read| began.time <= read.time + REACTION_TIME);
-    if just_read.any(|read| view.sender(read).is_some()) {
+    // another replica's message, the election may have started earlier, so nothing is reported. For example, some
+    // programs raise their term only when they win. The variable may also be a mere copy of a message's term.
+    let mut just_read = run.reads_before(began).iter().rev().take_while(|read| began.time <= read.time + REACTION_TIME);
+    if just_read.any(|read| run.sender(read).is_some()) {
         return None;
     }
-    let reads = &view.reads_before(point)[view.reads_before(began).len()..];
-    let heard: BTreeSet<Id> =
-        reads.iter().filter_map(|read| view.sender(read)).filter(|sender| *sender != id).collect();
-    let change = view.change(id, began.changes);
+    let reads = &run.reads_before(point)[run.reads_before(began).len()..];
+    let heard: BTreeSet<Id> = reads.iter().filter_map(|read| run.sender(read)).filter(|sender| *sender != id).collect();
+    let change = run.change(id, began.changes);
     let Edit::Set(value) = &change.edit else { return None };
-    (heard.len() + 1 < view.majority()).then(|| {
+    (heard.len() + 1 < run.majority()).then(|| {
         let text = format!(
             "{}. Since `{}` became {} at {}, it had read {}, but a leader needs the votes of {} of {} replicas",
-            lead(view, reign),
-            view.name(id, change.variable),
-            shown(value),
+            describe_becoming_leader(run, reign),
+            run.name(id, change.variable),
+            format_value(value),
             seconds(change.time),
             if heard.is_empty() {
                 "no other replica's message".to_owned()
             } else {
-                format!("messages of {} only", list(heard))
+                format!("messages of {} only", list_ids(heard))
             },
-            view.majority(),
-            view.report.config.replicas,
+            run.majority(),
+            run.report.config.replicas,
         );
-        Broken { rule: Rule::Votes, point, text, locations: view.changers(point).to_vec() }
+        Violation { rule: Rule::Votes, point, text, locations: run.change_stack(point).to_vec() }
     })
 }
 
 /// Describes the change of the role variable with which a replica became leader.
-pub(super) fn lead(view: &View<'_>, reign: &Reign) -> String {
-    let (point, change) = (reign.start, view.change(reign.start.id, reign.start.changes));
-    let value = if let Edit::Set(value) = &change.edit { shown(value) } else { String::new() };
+pub(super) fn describe_becoming_leader(run: &RecordedRun<'_>, reign: &Reign) -> String {
+    let (point, change) = (reign.start, run.change(reign.start.id, reign.start.changes));
+    let value = if let Edit::Set(value) = &change.edit { format_value(value) } else { String::new() };
     format!(
         "at {}, `{}` of {} became {value}{}",
         seconds(point.time),
-        view.name(point.id, change.variable),
+        run.name(point.id, change.variable),
         point.id,
-        view.code.at(change.stack),
+        run.code.at(change.stack),
     )
 }
 
 /// A period in which a follower's log differed from that of the replica which sent it entries.
 pub(super) struct Difference<'a> {
-    pub broken: Broken,
+    pub violation: Violation,
     pub sender: Id,
     pub until: Duration,
     /// The values of the follower's and the sender's put at the first index that differs.
@@ -154,28 +152,29 @@ impl<'a> Log<'a> {
 
 /// Compares each follower's log with the sender's after each message that added a put to the follower's log. Returns
 /// the periods in which they differed. The result is empty if no variable behaves like a plain log.
-pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> Vec<Difference<'a>> {
+pub(super) fn logs<'a>(run: &RecordedRun<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> Vec<Difference<'a>> {
     let Some(name) = puts.log else { return Vec::new() };
-    let histories = view.ids().filter_map(|id| Some((id, view.history(id, view.variable(id, name)?))));
+    let histories = run.ids().filter_map(|id| Some((id, run.history(id, run.variable(id, name)?))));
     let mut changes: Vec<(Point, Option<&usize>)> = histories
         .flat_map(|(id, all)| {
-            all.iter().enumerate().map(move |(at, change)| (view.before_change(id, *change), all.get(at + 1)))
+            all.iter().enumerate().map(move |(at, change)| (run.before_change(id, *change), all.get(at + 1)))
         })
         .collect();
     changes.sort_by_key(|(point, _)| point.time);
-    let mut logs = vec![Log::default(); view.ids().count()];
+    let mut logs = vec![Log::default(); run.ids().count()];
+    // `open` has the followers whose logs still differ, each with the index of its difference in `found`.
     let (mut found, mut open) = (Vec::<Difference<'a>>::new(), BTreeMap::<Id, usize>::new());
     // A list that is not named like a log counts as one only once a follower's copy has matched the sender's.
     let mut is_log = is_named_log(name);
-    for (point, next) in changes.into_iter().filter(|(point, _)| view.is_watched(point.time)) {
+    for (point, next) in changes.into_iter().filter(|(point, _)| run.is_watched(point.time)) {
         let (id, log) = (point.id, &mut logs[usize::from(point.id.0)]);
-        if !log.apply(puts, &view.change(id, point.changes).edit, point.time) {
+        if !log.apply(puts, &run.change(id, point.changes).edit, point.time) {
             return Vec::new();
         }
         log.step.push(point.changes);
-        let reads = view.reads_before(point);
+        let reads = run.reads_before(point);
         // Compare only after the last change for this message, because the log may be inconsistent in between.
-        if next.is_some_and(|&change| view.reads_before(view.before_change(id, change)).len() == reads.len()) {
+        if next.is_some_and(|&change| run.reads_before(run.before_change(id, change)).len() == reads.len()) {
             continue;
         }
         // After a compaction, the indices of two logs no longer correspond.
@@ -187,7 +186,7 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
         let own = &logs[usize::from(id.0)].slots;
         let Some((index, value)) = added.and_then(|index| Some((index, (*own.get(index)?)?))) else { continue };
         let brought = reads.iter().rev().take(MAX_READS_BACK).find(|read| read.text.contains(value));
-        let Some((sender, sent)) = brought.and_then(|read| view.send_of(read)).filter(|send| send.0 != id) else {
+        let Some((sender, sent)) = brought.and_then(|read| run.send_of(read)).filter(|send| send.0 != id) else {
             continue;
         };
         let other = &logs[usize::from(sender.0)];
@@ -204,17 +203,17 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
             // A follower may forward a client's put to the leader. That is not replication, so the logs may differ.
             Some(_) if roles.reign_at(point).is_some() || Header::of(&sent.text).kind == "put" => {}
             Some(at) => {
-                let entry = |slots: &[Option<&str>]| entry(view, slots.get(at).copied());
+                let entry = |slots: &[Option<&str>]| entry(run, slots.get(at).copied());
                 let locations =
-                    step.iter().filter_map(|change| view.code.locations(view.change(id, *change).stack?).first());
-                let mut lines: Vec<String> = locations.map(|location| view.code.location(location)).collect();
+                    step.iter().filter_map(|change| run.code.locations(run.change(id, *change).stack?).first());
+                let mut lines: Vec<String> = locations.map(|location| run.code.location(location)).collect();
                 lines.dedup();
                 lines.truncate(2);
                 let text = format!(
                     "at {}, {id} took {} from {sender} into `{name}`{}, and then the two differed: at index {at}, {id} had \
                      {}, and {sender} had {}. A follower's log must equal the sender's up to the new entry",
                     seconds(point.time),
-                    put_with(view, Some(value)),
+                    put_with(run, Some(value)),
                     if lines.is_empty() {
                         String::new()
                     } else {
@@ -223,11 +222,12 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
                     entry(own),
                     entry(&other.slots),
                 );
-                let point = view.before_change(id, step[0]);
-                let broken = Broken { rule: Rule::Logs, point, text, locations: view.changers(point).to_vec() };
+                let point = run.before_change(id, step[0]);
+                let violation =
+                    Violation { rule: Rule::Logs, point, text, locations: run.change_stack(point).to_vec() };
                 let values = [own[at], other.slots.get(at).copied().flatten()];
                 open.insert(id, found.len());
-                found.push(Difference { broken, sender, until: Duration::MAX, values });
+                found.push(Difference { violation, sender, until: Duration::MAX, values });
             }
         }
     }
@@ -237,60 +237,60 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
 /// Describes a log's entry at some index. The outer `None` means that there is no entry, and the inner one that the
 /// entry has no put.
 #[allow(clippy::option_option)]
-pub(super) fn entry(view: &View<'_>, slot: Option<Option<&str>>) -> String {
+pub(super) fn entry(run: &RecordedRun<'_>, slot: Option<Option<&str>>) -> String {
     match slot {
         None => "no entry".to_owned(),
         Some(None) => "an entry without a put".to_owned(),
-        Some(value) => put_with(view, value),
+        Some(value) => put_with(run, value),
     }
 }
 
-fn put_with(view: &View<'_>, value: Option<&str>) -> String {
-    view.requests().iter().find(|put| put.value.as_deref() == value).map_or_else(String::new, |put| view.put_name(put))
+fn put_with(run: &RecordedRun<'_>, value: Option<&str>) -> String {
+    run.requests().iter().find(|put| put.value.as_deref() == value).map_or_else(String::new, |put| run.put_name(put))
 }
 
 /// Checks that a majority had logged `put` before it was acknowledged or applied. To avoid false alarms, a replica
 /// counts as having logged it if any of its attributes or globals has held the put's value.
-pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<Broken> {
+pub(super) fn commit(run: &RecordedRun<'_>, puts: &Puts<'_>, put: &Request) -> Option<Violation> {
     let (log, value) = (puts.log?, put.value.as_deref()?);
     let holders = |time: Duration| {
-        view.ids().filter(move |&id| {
+        run.ids().filter(move |&id| {
             puts.of(id).of(value).iter().any(|hold| {
                 // Use the time of the read that caused the change, because a follower may reply first and append
                 // afterwards. A change without a call stack always counts: the tracer noticed it late, so it may be
                 // older than its timestamp.
-                let (point, change) = (view.before_change(id, hold.gained), view.change(id, hold.gained));
-                (change.stack.is_none() || view.trigger(point).map_or(point.time, |read| read.time) <= time)
-                    && view.replica(id).variables[hold.variable].scope != Scope::Local
-                    && (view.name(id, hold.variable) == log || !view.holds_messages(id, hold.variable))
+                let (point, change) = (run.before_change(id, hold.gained), run.change(id, hold.gained));
+                (change.stack.is_none() || run.triggering_read(point).map_or(point.time, |read| read.time) <= time)
+                    && run.replica(id).variables[hold.variable].scope != Scope::Local
+                    && (run.name(id, hold.variable) == log || !run.holds_messages(id, hold.variable))
             })
         })
     };
-    let is_early = |point: &Point| view.is_watched(point.time) && holders(point.time).count() < view.majority();
-    let acknowledged = view.ok_of(put).filter(|(id, sent)| is_early(&view.before_send(*id, sent))).map(|(id, sent)| {
+    let is_early = |point: &Point| run.is_watched(point.time) && holders(point.time).count() < run.majority();
+    let acknowledged = run.ok_of(put).filter(|(id, sent)| is_early(&run.before_send(*id, sent))).map(|(id, sent)| {
         (
-            view.before_send(id, sent),
-            view.code.makers(sent),
+            run.before_send(id, sent),
+            run.code.creating_stack(sent),
             format!("acknowledged put #{}", put.number),
-            view.code.sent_at(sent),
+            run.code.sent_at(sent),
         )
     });
     let applied = || {
         let store = puts.store?;
         let holds =
-            view.ids().filter_map(|id| Some(view.before_change(id, puts.holds(view, id, store, put).first()?.gained)));
+            run.ids().filter_map(|id| Some(run.before_change(id, puts.holds(run, id, store, put).first()?.gained)));
         let point = holds.min_by_key(|point| point.time).filter(is_early)?;
-        let stack = view.change(point.id, point.changes).stack;
-        Some((point, view.changers(point), format!("wrote {} to `{store}`", view.put_name(put)), view.code.at(stack)))
+        let stack = run.change(point.id, point.changes).stack;
+        Some((point, run.change_stack(point), format!("wrote {} to `{store}`", run.put_name(put)), run.code.at(stack)))
     };
     let (point, locations, what, at) = acknowledged.or_else(applied)?;
-    let then = |id: Id| if id == point.id { point } else { view.after(id, point.time) };
-    if !view.ids().all(|id| view.knows(then(id), log)) {
+    let then = |id: Id| if id == point.id { point } else { run.after(id, point.time) };
+    if !run.ids().all(|id| run.was_recorded(then(id), log)) {
         return None;
     }
     let logged =
-        view.ids().filter(|&id| puts.holds(view, id, log, put).iter().any(|hold| hold.gained < then(id).changes));
-    let logged = match list(logged) {
+        run.ids().filter(|&id| puts.holds(run, id, log, put).iter().any(|hold| hold.gained < then(id).changes));
+    let logged = match list_ids(logged) {
         nobody if nobody.is_empty() => "no replica".to_owned(),
         some => format!("only {some}"),
     };
@@ -298,19 +298,19 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         "at {}, {} {what}{at}. Until then {logged} had had it in `{log}`, but {} of {} replicas must log a put first",
         seconds(point.time),
         point.id,
-        view.majority(),
-        view.report.config.replicas,
+        run.majority(),
+        run.report.config.replicas,
     );
     // If a follower confirmed the put without logging it, the leader was misled. Then point at that follower's reply.
-    let reply = view.handled(point).and_then(|read| view.send_of(read)).filter(|(id, sent)| {
-        let has_come = view.handled(view.before_send(*id, sent)).is_some_and(|read| read.text.contains(value));
-        has_come && !refuses(&sent.text) && puts.never_had(view, then(*id), log, put)
+    let reply = run.handled_read(point).and_then(|read| run.send_of(read)).filter(|(id, sent)| {
+        let has_come = run.handled_read(run.before_send(*id, sent)).is_some_and(|read| read.text.contains(value));
+        has_come && !refuses(&sent.text) && puts.never_had(run, then(*id), log, put)
     });
     let (point, locations, text) = match reply {
         Some((id, sent)) => {
-            (view.before_send(id, sent), view.code.makers(sent), format!("{text}. {id} had replied without it"))
+            (run.before_send(id, sent), run.code.creating_stack(sent), format!("{text}. {id} had replied without it"))
         }
         None => (point, locations, text),
     };
-    Some(Broken { rule: Rule::Commits, point, text, locations: locations.to_vec() })
+    Some(Violation { rule: Rule::Commits, point, text, locations: locations.to_vec() })
 }

@@ -15,7 +15,7 @@ use crate::record::syntax::{Kind, Part, Role, Statement};
 use leasekv::text::excerpt;
 
 /// At most this many frames of a call stack are printed.
-const MAX_PLACES: usize = 3;
+const MAX_FRAMES: usize = 3;
 /// A quotation from the source has at most this many characters.
 const MAX_QUOTED: usize = 90;
 /// A function is a hub if it is on the call stacks of at least this many types of sent messages.
@@ -37,7 +37,10 @@ impl<'a> Code<'a> {
         let lines: Vec<Vec<&str>> = texts.map(|text| text.lines().collect()).collect();
         let mut senders: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for sent in sight.replicas.iter().flat_map(|replica| &replica.sends) {
-            senders.entry(origin(sent)).or_default().extend(sent.header.iter().map(|(_, kind)| &**kind));
+            senders
+                .entry(creating_stack_with_helpers(sent))
+                .or_default()
+                .extend(sent.header.iter().map(|(_, kind)| &**kind));
         }
         let mut code = Code { sight, lines, senders, hubs: HashSet::new() };
         let mut types: HashMap<_, BTreeSet<&str>> = HashMap::new();
@@ -124,8 +127,9 @@ impl<'a> Code<'a> {
     ///
     /// The innermost frames count as a shared helper if another line has also called them, to send other types of
     /// messages. For example, if `vote` and `append` both call `send`, the result for a vote begins in `vote`.
-    pub(super) fn makers(&self, sent: &Sent) -> &'a [SourceLocation] {
-        let (locations, kinds) = (self.locations(origin(sent)), self.senders.get(&origin(sent)));
+    pub(super) fn creating_stack(&self, sent: &Sent) -> &'a [SourceLocation] {
+        let (locations, kinds) =
+            (self.locations(creating_stack_with_helpers(sent)), self.senders.get(&creating_stack_with_helpers(sent)));
         let is_helper = |&depth: &usize| {
             self.senders.iter().any(|(&other, other_kinds)| {
                 let other = self.locations(other);
@@ -140,7 +144,7 @@ impl<'a> Code<'a> {
     }
 
     fn made_at(&self, sent: &Sent, is_brief: bool) -> String {
-        let locations = self.makers(sent);
+        let locations = self.creating_stack(sent);
         let is_enough =
             is_brief && locations.get(1).is_some_and(|caller| self.is_hub(caller)) && !self.is_hub(&locations[0]);
         let at = self.at_locations(if is_enough { &locations[..1] } else { locations });
@@ -154,7 +158,7 @@ impl<'a> Code<'a> {
             let mut reads = self.sight.replicas.iter().filter_map(|replica| replica.reads.first());
             reads.any(|read| self.locations(read.stack).contains(location))
         };
-        let shown = locations.enumerate().take(MAX_PLACES).take_while(|&(depth, location)| match depth {
+        let shown = locations.enumerate().take(MAX_FRAMES).take_while(|&(depth, location)| match depth {
             0 => true,
             1 => !is_start(location),
             _ => !self.is_hub(location) && !is_start(location),
@@ -257,12 +261,12 @@ impl<'a> Code<'a> {
 
 /// The call stack that created a message. If the program put the message into a queue to send it later, this is the
 /// stack that queued it. Otherwise it is the stack that sent it.
-pub(super) fn origin(sent: &Sent) -> StackNumber {
+pub(super) fn creating_stack_with_helpers(sent: &Sent) -> StackNumber {
     sent.queued.unwrap_or(sent.stack)
 }
 
-/// Whether a statement assigns or changes a variable under its own name, rather than by replacing an object that
-/// contains it.
+/// Whether a statement assigns or changes a variable under the variable's own name, rather than by replacing an object
+/// that contains the variable.
 pub(super) fn assigns(statement: &Statement, variable: &str) -> bool {
     let name = variable.trim_end_matches("']").rsplit(['.', '\'']).next();
     statement.writes.iter().chain(&statement.locals).any(|target| Some(last_part(target)) == name)

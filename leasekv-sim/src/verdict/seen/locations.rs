@@ -16,10 +16,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::code::origin;
-use super::roles::has_any;
+use super::code::creating_stack_with_helpers;
+use super::recorded_run::{Header, REACTION_TIME, RecordedRun};
+use super::roles::contains_any;
 use super::steps::{arrival, kind, message};
-use super::view::{Header, REACTION_TIME, View};
 use super::{Notes, excerpts};
 use crate::protocol::stderr;
 use crate::record::sight::{Exception, Sent, StackNumber, Value};
@@ -34,106 +34,106 @@ const MAX_EXCEPTION: usize = 200;
 const STORM_LINES: usize = 2;
 
 /// The replica and the time that a cause is about, taken from the first recorded fact in its evidence that names both.
-pub(super) fn replica_and_time(view: &View<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
+pub(super) fn replica_and_time(run: &RecordedRun<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
     let mut evidence = cause.evidence.iter().filter(|item| !item.is_guess);
     evidence
-        .find_map(|item| Some((item.replica.filter(|id| view.is_replica(*id))?, Duration::from_nanos(item.time_ns?))))
+        .find_map(|item| Some((item.replica.filter(|id| run.is_replica(*id))?, Duration::from_nanos(item.time_ns?))))
 }
 
-fn all_sends<'a>(view: &View<'a>) -> impl Iterator<Item = (Id, &'a Sent)> {
-    view.ids().flat_map(|id| view.replica(id).sends.iter().map(move |sent| (id, sent)))
+fn all_sends<'a>(run: &RecordedRun<'a>) -> impl Iterator<Item = (Id, &'a Sent)> {
+    run.ids().flat_map(|id| run.replica(id).sends.iter().map(move |sent| (id, sent)))
 }
 
 /// Reports the line that sent a message, and the conditions that led there.
-pub(super) fn sent(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
-    let text = format!("at {}, {id} sent {what}{}", seconds(sent.time), view.code.sent_at(sent));
-    notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
+pub(super) fn sent(run: &RecordedRun<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
+    let text = format!("at {}, {id} sent {what}{}", seconds(sent.time), run.code.sent_at(sent));
+    notes.add_explained(run, run.before_send(id, sent), text, run.code.creating_stack(sent));
 }
 
 /// Reports the line that sent a message whose format, or whose `field`, is wrong. The call stack includes shared send
 /// helpers, because the bug may be in one of them.
-fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, field: Option<&str>, notes: &mut Notes) {
+fn malformed(run: &RecordedRun<'_>, id: Id, sent: &Sent, what: &str, field: Option<&str>, notes: &mut Notes) {
     let queued =
-        sent.queued.map_or_else(String::new, |stack| format!(", from a queue that was filled{}", view.code.at(stack)));
-    let text = format!("{id} sent {what}{}{queued}", view.code.at(sent.stack));
-    let point = view.before_send(id, sent);
+        sent.queued.map_or_else(String::new, |stack| format!(", from a queue that was filled{}", run.code.at(stack)));
+    let text = format!("{id} sent {what}{}{queued}", run.code.at(sent.stack));
+    let point = run.before_send(id, sent);
     match field {
-        Some(field) => notes.add_shown(point, text, excerpts::field(view, point, sent, field)),
-        None => notes.add_tested(view, point, text, view.code.makers(sent)),
+        Some(field) => notes.add_with_excerpt(point, text, excerpts::field(run, point, sent, field)),
+        None => notes.add_explained(run, point, text, run.code.creating_stack(sent)),
     }
 }
 
 /// Reports the line that sent the first incorrect message, and the line of any earlier answer to a client with the same
 /// message ID.
-pub(super) fn report_incorrect_message(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
-    let (id, position) = view.sight.first_incorrect?;
-    let first = view.sight.replica(id)?.sends.get(position)?;
+pub(super) fn report_incorrect_message(run: &RecordedRun<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
+    let (id, position) = run.sight.first_incorrect?;
+    let first = run.sight.replica(id)?.sends.get(position)?;
     let field =
         cause.fact.split('`').nth(1).filter(|name| ["src", "dst", "leader", "type", "MID", "value"].contains(name));
-    malformed(view, id, first, "that message", field, notes);
+    malformed(run, id, first, "that message", field, notes);
     let mid = Some(Header::of(&first.text).mid).filter(|mid| !mid.is_empty())?;
-    let answers = all_sends(view).filter(|(by, sent)| {
-        (sent.time < first.time || *by == id && sent.order < first.order) && !view.sight.is_for_replicas(sent)
+    let answers = all_sends(run).filter(|(by, sent)| {
+        (sent.time < first.time || *by == id && sent.order < first.order) && !run.sight.is_for_replicas(sent)
     });
     let (id, earlier) =
         answers.filter(|(_, sent)| sent.text.contains(&mid)).find(|(_, sent)| Header::of(&sent.text).mid == mid)?;
-    sent(view, id, earlier, &format!("{} with the same MID", kind(&earlier.text)), notes);
+    sent(run, id, earlier, &format!("{} with the same MID", kind(&earlier.text)), notes);
     Some(())
 }
 
 /// Explains a missing or late `hello`. Reports the line that sent the offending message, or the line at which a replica
 /// waits instead of sending its `hello`.
-pub(super) fn report_missing_hello(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
-    let replicas = view.report.observed.replicas.iter().filter(|replica| view.is_replica(replica.id));
+pub(super) fn report_missing_hello(run: &RecordedRun<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
+    let replicas = run.report.observed.replicas.iter().filter(|replica| run.is_replica(replica.id));
     if cause.kind == CauseKind::LateHello {
         let (time, by) = replicas
             .filter_map(|replica| replica.contacted_before_hello)
             .min()
-            .filter(|contact| view.is_replica(contact.1))?;
-        let early = view.replica(by).sends.iter().find(|sent| sent.handled == Some(time))?;
-        sent(view, by, early, &kind(&early.text), notes);
+            .filter(|contact| run.is_replica(contact.1))?;
+        let early = run.replica(by).sends.iter().find(|sent| sent.handled == Some(time))?;
+        sent(run, by, early, &kind(&early.text), notes);
         return Some(());
     }
     let mute = replicas.clone().find(|replica| replica.hello.is_none() && replica.is_alive())?;
-    match view.replica(mute.id).sends.iter().find(|sent| sent.time >= mute.started) {
-        Some(first) => malformed(view, mute.id, first, "its first message", None, notes),
+    match run.replica(mute.id).sends.iter().find(|sent| sent.time >= mute.started) {
+        Some(first) => malformed(run, mute.id, first, "its first message", None, notes),
         None => {
-            let wait = view.replica(mute.id).wait?;
-            let text = format!("in the end, {} waits{}", mute.id, view.code.at(wait.stack));
-            notes.add_tested(view, view.after(mute.id, wait.time), text, view.code.locations(wait.stack));
+            let wait = run.replica(mute.id).wait?;
+            let text = format!("in the end, {} waits{}", mute.id, run.code.at(wait.stack));
+            notes.add_explained(run, run.after(mute.id, wait.time), text, run.code.locations(wait.stack));
         }
     }
     Some(())
 }
 
 /// Reports the line that sent the first answer which a replica addressed to itself instead of the client.
-pub(super) fn misdirected(view: &View<'_>, notes: &mut Notes) -> Option<()> {
-    let first = view.report.observed.misdirected.as_ref()?;
+pub(super) fn misdirected(run: &RecordedRun<'_>, notes: &mut Notes) -> Option<()> {
+    let first = run.report.observed.misdirected.as_ref()?;
     let is_wanted =
         |sent: &&Sent| sent.header.as_ref().is_some_and(|(to, kind)| *to == first.by && **kind == first.kind);
-    malformed(view, first.by, view.sight.replica(first.by)?.sends.iter().find(is_wanted)?, "it", None, notes);
+    malformed(run, first.by, run.sight.replica(first.by)?.sends.iter().find(is_wanted)?, "it", None, notes);
     Some(())
 }
 
 /// The time up to which the recording shows the line that created each message. If the program puts its messages into a
 /// queue and sends them later, only the tracer sees that line, so the result is the end of the watched time.
-fn lines_known_until(view: &View<'_>) -> Duration {
-    let has_queue = all_sends(view).any(|(_, sent)| sent.queued.is_some());
-    view.watched_until.filter(|_| has_queue).unwrap_or(view.known_until)
+fn lines_known_until(run: &RecordedRun<'_>) -> Duration {
+    let has_queue = all_sends(run).any(|(_, sent)| sent.queued.is_some());
+    run.watched_until.filter(|_| has_queue).unwrap_or(run.known_until)
 }
 
 /// Groups the messages between replicas by their type and by the call stack that created them. Returns the latest
 /// message of each group, with its sender and the size of the group, the largest group first.
-fn by_line<'a>(view: &View<'a>) -> Vec<(Id, &'a Sent, usize)> {
+fn by_line<'a>(run: &RecordedRun<'a>) -> Vec<(Id, &'a Sent, usize)> {
     let mut groups: BTreeMap<(String, &str), (Id, &Sent, usize)> = BTreeMap::new();
     let mut lines: BTreeMap<StackNumber, String> = BTreeMap::new();
-    let until = lines_known_until(view);
-    for (id, send) in all_sends(view).filter(|(_, sent)| view.sight.is_for_replicas(sent) && sent.time <= until) {
+    let until = lines_known_until(run);
+    for (id, send) in all_sends(run).filter(|(_, sent)| run.sight.is_for_replicas(sent) && sent.time <= until) {
         let kind = send.header.as_ref().map_or("", |header| &header.1);
-        let line = lines.entry(origin(send)).or_insert_with(|| view.code.sent_at(send));
+        let line = lines.entry(creating_stack_with_helpers(send)).or_insert_with(|| run.code.sent_at(send));
         let group = groups.entry((line.clone(), kind)).or_insert((id, send, 0));
         // Prefer a message whose variables are known.
-        if send.time >= group.1.time && (view.is_watched(send.time) || !view.is_watched(group.1.time)) {
+        if send.time >= group.1.time && (run.is_watched(send.time) || !run.is_watched(group.1.time)) {
             (group.0, group.1) = (id, send);
         }
         group.2 += 1;
@@ -145,70 +145,70 @@ fn by_line<'a>(view: &View<'a>) -> Vec<(Id, &'a Sent, usize)> {
 
 /// Explains a message storm: reports the lines that sent most of the messages between replicas, and the messages to
 /// which they reacted.
-pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
-    let groups = by_line(view);
+pub(super) fn storm(run: &RecordedRun<'_>, notes: &mut Notes) {
+    let groups = by_line(run);
     let total: usize = groups.iter().map(|group| group.2).sum();
-    let until = Some(lines_known_until(view)).filter(|time| *time < view.report.duration);
+    let until = Some(lines_known_until(run)).filter(|time| *time < run.report.duration);
     let until = until.map_or_else(String::new, |time| format!(" until {}", seconds(time)));
     for (_, &(id, example, count)) in
         groups.iter().enumerate().take(STORM_LINES).filter(|(at, group)| *at == 0 || 10 * group.2 >= total)
     {
-        let point = view.before_send(id, example);
-        let read = view
-            .handled(point)
+        let point = run.before_send(id, example);
+        let read = run
+            .handled_read(point)
             .map_or_else(String::new, |read| format!(", when it had just read {}", kind(&read.text)));
         let text = format!(
             "{count} of {total} sends to replicas{until} were {}, sent{}. {id} sent {} at {}{read}",
             kind(&example.text),
-            view.code.sent_at(example),
+            run.code.sent_at(example),
             message(&example.text),
             seconds(example.time),
         );
-        notes.add_tested(view, point, text, view.code.makers(example));
+        notes.add_explained(run, point, text, run.code.creating_stack(example));
     }
 }
 
 /// Finds the `redirect` or `fail` that a cause's evidence names. For a cycle of redirects, finds the last redirect of
 /// the cycle, preferring one in the watched time.
-fn refusal<'a>(view: &View<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, &'a Sent)> {
-    let blamed = replica_and_time(view, cause);
-    let answers = all_sends(view)
-        .filter(|(id, sent)| view.is_answer(sent, answer) && blamed.is_none_or(|blamed| blamed.0 == *id));
+fn refusal<'a>(run: &RecordedRun<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, &'a Sent)> {
+    let blamed = replica_and_time(run, cause);
+    let answers =
+        all_sends(run).filter(|(id, sent)| run.is_answer(sent, answer) && blamed.is_none_or(|blamed| blamed.0 == *id));
     if cause.kind != CauseKind::RedirectsInACircle {
         return answers.into_iter().find(|(_, sent)| sent.handled == blamed.map(|blamed| blamed.1));
     }
-    let most = view.report.observed.most_redirected.as_ref()?;
+    let most = run.report.observed.most_redirected.as_ref()?;
     let is_hop = |(id, sent): &(Id, &Sent)| {
-        let to = Header::of(&sent.text).leader.filter(|leader| view.is_replica(*leader)).unwrap_or(Id::UNKNOWN);
+        let to = Header::of(&sent.text).leader.filter(|leader| run.is_replica(*leader)).unwrap_or(Id::UNKNOWN);
         if blamed.is_some() { to == *id } else { most.hops.contains(&(*id, to)) }
     };
     let mut answers: Vec<_> =
         answers.filter(|(_, sent)| sent.time + REACTION_TIME >= most.first && sent.time <= most.last).collect();
-    answers.sort_by_key(|(_, sent)| (view.is_watched(sent.time), sent.time));
+    answers.sort_by_key(|(_, sent)| (run.is_watched(sent.time), sent.time));
     answers.into_iter().rfind(is_hop)
 }
 
 /// Reports the line that sent the `redirect` or `fail` of a cause. For a redirect, also reports the variables that hold
 /// the ID of the leader that it names.
-pub(super) fn refusals(view: &View<'_>, cause: &Diagnosis, answer: &str, notes: &mut Notes) -> Option<()> {
-    let (id, reply) = refusal(view, cause, answer)?;
+pub(super) fn refusals(run: &RecordedRun<'_>, cause: &Diagnosis, answer: &str, notes: &mut Notes) -> Option<()> {
+    let (id, reply) = refusal(run, cause, answer)?;
     let leader: serde_json::Value = serde_json::from_str(&reply.text).unwrap_or_default();
     let leader = leader["leader"].as_str().filter(|_| answer == "redirect");
-    let point = view.before_send(id, reply);
+    let point = run.before_send(id, reply);
     let holds_leader = |&at: &usize| {
-        has_any(view.name(id, at), &["lead"])
-            && view.value(point, at) == leader.map(|leader| Value::Text(leader.into()))
+        contains_any(run.name(id, at), &["lead"])
+            && run.value(point, at) == leader.map(|leader| Value::Text(leader.into()))
     };
     let variables: Vec<usize> =
-        (0..view.replica(id).variables.len()).filter(|at| leader.is_some() && holds_leader(at)).collect();
+        (0..run.replica(id).variables.len()).filter(|at| leader.is_some() && holds_leader(at)).collect();
     let text = format!(
         "at {}, {id} sent a client `{answer}`{}{}",
         seconds(reply.time),
         leader.map_or_else(String::new, |leader| format!(" with the leader {}", excerpt(leader, 10))),
-        view.code.sent_at(reply),
+        run.code.sent_at(reply),
     );
-    notes.add_tested(view, point, text, view.code.makers(reply));
-    notes.values(view, point, &variables);
+    notes.add_explained(run, point, text, run.code.creating_stack(reply));
+    notes.add_values(run, point, &variables);
     Some(())
 }
 
@@ -217,14 +217,14 @@ pub(super) fn refusals(view: &View<'_>, cause: &Diagnosis, answer: &str, notes: 
 /// - the exception that the replica caught just before it exited
 /// - the line of an uncaught exception, unless the quoted traceback already shows that line
 /// - the line at which the replica exited
-pub(super) fn describe_exit(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
-    let (id, _) = replica_and_time(view, cause)?;
-    let replica = view.replica(id);
+pub(super) fn describe_exit(run: &RecordedRun<'_>, cause: &Diagnosis) -> Option<String> {
+    let (id, _) = replica_and_time(run, cause)?;
+    let replica = run.replica(id);
     let line = |stack| {
-        view.code
+        run.code
             .locations(stack)
             .first()
-            .map(|location| format!("line {} of {}", location.line, view.code.file(location)))
+            .map(|location| format!("line {} of {}", location.line, run.code.file(location)))
     };
     let exit = replica.exit.and_then(|(_, stack)| line(stack));
     match replica.exceptions.iter().rfind(|exception| exception.is_last) {
@@ -235,7 +235,7 @@ pub(super) fn describe_exit(view: &View<'_>, cause: &Diagnosis) -> Option<String
             stored::quoted_suffix(&quoted(exception)),
         )),
         Some(exception) => {
-            let number = view.code.locations(exception.stack).first()?.line;
+            let number = run.code.locations(exception.stack).first()?.line;
             let printed: [_; 2] = stderr::split(&cause.quote).into();
             Some(format!("; it was raised at {}", line(exception.stack)?)).filter(|_| {
                 !printed.into_iter().any(|text| stderr::location(text).is_some_and(|location| location.line == number))
@@ -246,36 +246,36 @@ pub(super) fn describe_exit(view: &View<'_>, cause: &Diagnosis) -> Option<String
 }
 
 /// Reports the last statement of a replica that crashed or hangs, and the message that it was handling.
-pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
-    let (id, time) = replica_and_time(view, cause)?;
-    let replica = view.replica(id);
-    let death = view.report.observed.replicas.iter().find(|replica| replica.id == id)?.death.as_ref();
+pub(super) fn last_step(run: &RecordedRun<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
+    let (id, time) = replica_and_time(run, cause)?;
+    let replica = run.replica(id);
+    let death = run.report.observed.replicas.iter().find(|replica| replica.id == id)?.death.as_ref();
     if death.is_some_and(|death| death.sent_unreadable) {
         let unreadable = replica.sends.iter().find(|sent| sent.handled == Some(time) && sent.header.is_none())?;
-        malformed(view, id, unreadable, "that datagram", None, notes);
+        malformed(run, id, unreadable, "that datagram", None, notes);
         return Some(());
     }
     let raised =
         replica.exceptions.iter().rfind(|exception| exception.is_last).filter(|_| cause.kind != CauseKind::Hang);
     let ended = raised.map(|exception| (exception.time, exception.stack)).or(replica.exit);
     let last = if cause.kind == CauseKind::Hang { replica.hang.map(|stack| (time, stack)) } else { ended };
-    let point = view.after(id, last.map_or(time, |last| last.0));
-    if let Some((stack, location)) = last.and_then(|(_, stack)| Some((stack, view.code.locations(stack).first()?))) {
-        let statement = view.code.quote(location).map_or_else(|| "was".to_owned(), |quote| format!("ran {quote}"));
+    let point = run.after(id, last.map_or(time, |last| last.0));
+    if let Some((stack, location)) = last.and_then(|(_, stack)| Some((stack, run.code.locations(stack).first()?))) {
+        let statement = run.code.quote(location).map_or_else(|| "was".to_owned(), |quote| format!("ran {quote}"));
         let excerpt = raised.map_or_else(
-            || excerpts::why_it_ran(view, point, view.code.locations(stack)),
-            |exception| excerpts::raised(view, id, exception),
+            || excerpts::why_it_ran(run, point, run.code.locations(stack)),
+            |exception| excerpts::raised(run, id, exception),
         );
         // After an uncaught exception, the traceback already shows the call stack. Otherwise the caption must show it.
         let has_callers = raised.is_some_and(|exception| !exception.is_caught);
-        let caption = (!has_callers).then(|| format!("{id} was{}", view.code.at(stack)));
-        let text = format!("{id} {statement}{}", view.code.at(stack));
+        let caption = (!has_callers).then(|| format!("{id} was{}", run.code.at(stack)));
+        let text = format!("{id} {statement}{}", run.code.at(stack));
         notes.add_captioned(point, text, excerpt.map(|excerpt| Excerpt { caption, ..excerpt }));
     }
     let held = replica.held_read.and_then(|index| replica.reads.get(index));
-    let read = held.or_else(|| view.handled(point)).filter(|_| point.time <= view.known_until)?;
-    let how = if view.trigger(point) == Some(read) { "had just read" } else { "was handling" };
-    notes.add(point, format!("{id} {how} {}", arrival(view, read)));
+    let read = held.or_else(|| run.handled_read(point)).filter(|_| point.time <= run.known_until)?;
+    let how = if run.triggering_read(point) == Some(read) { "had just read" } else { "was handling" };
+    notes.add(point, format!("{id} {how} {}", arrival(run, read)));
     Some(())
 }
 
@@ -284,11 +284,11 @@ pub(super) fn quoted(exception: &Exception) -> String {
 }
 
 /// Reports the first datagram that was truncated because it was longer than the size that the program passed to `recv`.
-pub(super) fn report_truncated_datagram(view: &View<'_>, notes: &mut Notes) -> Option<()> {
-    let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |read| (id, read)));
-    // The watched time ends just after the failure, unless a limit on time or size cut it short. So if there was no
-    // such limit, a later datagram cannot have caused the failure.
-    let until = view.watched_until.filter(|_| view.sight.gaps.is_empty()).unwrap_or(Duration::MAX);
+pub(super) fn report_truncated_datagram(run: &RecordedRun<'_>, notes: &mut Notes) -> Option<()> {
+    let reads = run.ids().flat_map(|id| run.replica(id).reads.iter().map(move |read| (id, read)));
+    // The watched time normally ends just after the failure, so a later datagram cannot have caused the failure. That
+    // does not hold if the recording has gaps, because a limit on time or size may then have ended the replay early.
+    let until = run.watched_until.filter(|_| run.sight.gaps.is_empty()).unwrap_or(Duration::MAX);
     let cut = reads.filter(|(_, read)| read.text.len() > read.size && read.time <= until);
     let (id, first) = cut.min_by_key(|(_, read)| read.time)?;
     let text = format!(
@@ -297,8 +297,8 @@ pub(super) fn report_truncated_datagram(view: &View<'_>, notes: &mut Notes) -> O
         first.size,
         first.text.len(),
         kind(&first.text),
-        view.code.at(first.stack),
+        run.code.at(first.stack),
     );
-    notes.add_tested(view, view.after_read(id, first), text, view.code.locations(first.stack));
+    notes.add_explained(run, run.after_read(id, first), text, run.code.locations(first.stack));
     Some(())
 }

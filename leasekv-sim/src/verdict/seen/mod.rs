@@ -2,10 +2,12 @@
 //! violations of Raft's rules.
 //!
 //! The *bench* runs a user's Raft replicas against simulated clients and faults. It first diagnoses a failure from the
-//! messages alone, which gives a list of *causes*. This module adds *findings* to them: sentences with excerpts of the
-//! replica's source. Its input is a [`Sight`], the recording from inside the replicas, which has the call stack of each
-//! send and read. If the run was also replayed under a tracer, in a *watched replay*, it has the changes of variables
-//! and the outcomes of conditions too.
+//! messages alone, which gives a list of *causes*. This module adds *findings* to the causes: sentences with excerpts
+//! of the replica's source.
+//!
+//! The input is a [`Sight`], the recording from inside the replicas. It has the call stack of each send and each
+//! *read*, which is the receipt of a datagram. The run may also have been replayed under a tracer, in a *watched
+//! replay*. The recording then also has the changes of variables and the outcomes of conditions.
 //!
 //! The replica can be any program, so the bench uses heuristics to find the variables that hold the log, the role, the
 //! term, and the *store* (the map from keys to values). A heuristic can be wrong, and that must not lead to a false
@@ -33,7 +35,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `code`, `view`, `steps` | look up and describe the source, the variables, and the handling of one message |
+//! | `code`, `recorded_run`, `steps` | queries on the source, the variables, and the handling of one message |
 //! | `slice`, `stalls` | find the statements that explain why a given statement ran, or did not run |
 //! | `excerpts` | the source lines of those statements, with the recorded outcomes and values |
 //! | `notes` | the findings about one cause |
@@ -53,13 +55,13 @@ mod excerpts;
 mod locations;
 mod notes;
 mod puts;
+mod recorded_run;
 mod roles;
 mod silence;
 mod slice;
 mod stalls;
 mod standstill;
 mod steps;
-mod view;
 mod wrong_get;
 
 use std::time::Duration;
@@ -67,13 +69,13 @@ use std::time::Duration;
 use super::causes::{CauseKind, Claim, Diagnosis};
 use super::report::Report;
 use crate::record::sight::Sight;
-use checks::{Broken, Difference, Rule};
+use checks::{Difference, Rule, Violation};
 use leasekv::id::Id;
 use leasekv::text::printable;
 use notes::Notes;
 use puts::Puts;
+use recorded_run::{Point, REACTION_TIME, RecordedRun};
 use roles::Roles;
-use view::{Point, REACTION_TIME, View};
 
 /// The results of analysing the variables in a watched replay. All fields are empty if there was no such replay.
 struct Watched<'a> {
@@ -87,23 +89,23 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
     if causes.is_empty() || !report.complete {
         return;
     }
-    let view = View::new(report, sight);
-    let (puts, roles) = (Puts::new(&view), Roles::new(&view));
-    let watched = Watched { differences: checks::logs(&view, &puts, &roles), roles, puts };
+    let run = RecordedRun::new(report, sight);
+    let (puts, roles) = (Puts::new(&run), Roles::new(&run));
+    let watched = Watched { differences: checks::logs(&run, &puts, &roles), roles, puts };
     let mut reported = Vec::new();
     for (position, cause) in causes.iter_mut().enumerate() {
         let is_main = position == 0 && report.main_cause().is_some();
         let mut notes = Notes::default();
-        collect_findings(&view, &watched, cause, is_main, &mut notes);
+        collect_findings(&run, &watched, cause, is_main, &mut notes);
         if matches!(cause.kind, CauseKind::Crash | CauseKind::CrashAtStart)
-            && let Some(more) = locations::describe_exit(&view, cause)
+            && let Some(more) = locations::describe_exit(&run, cause)
         {
             cause.add_fact(&printable(&more));
         }
         if watched.roles.role.is_some() && cause.is_story() && sight.gaps.is_empty() {
             // `Claim::Led(id)` says that replica `id` was the leader. The recording disproves it for each replica that
             // never led.
-            let never_led = view.ids().filter(|id| watched.roles.reigns.iter().all(|reign| reign.start.id != *id));
+            let never_led = run.ids().filter(|id| watched.roles.reigns.iter().all(|reign| reign.start.id != *id));
             notes.settled.extend(never_led.map(Claim::Led));
         }
         cause.retain_guesses(|guess| !guess.claims.iter().any(|claim| notes.settled.contains(claim)));
@@ -111,11 +113,11 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
         (points, cause.seen) = notes.found.into_iter().unzip();
         if is_main {
             cause.gaps = sight.gaps.iter().map(|gap| gap.to_string().trim_end_matches('.').to_owned()).collect();
-            cause.stop = breakpoint(&view, cause, points.get(cause.main_excerpt().unwrap_or(0)).copied());
+            cause.stop = breakpoint(&run, cause, points.get(cause.main_excerpt().unwrap_or(0)).copied());
         }
         reported.extend(notes.rules);
     }
-    causes.extend(hints(&view, &watched, &reported));
+    causes.extend(hints(&run, &watched, &reported));
     report.causes = causes.iter().map(Diagnosis::to_cause).collect();
 }
 
@@ -127,7 +129,7 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
 ///
 /// The result has no meaning. It only lets an analysis stop with `?` when the recording lacks something.
 fn collect_findings(
-    view: &View<'_>,
+    run: &RecordedRun<'_>,
     watched: &Watched<'_>,
     cause: &Diagnosis,
     is_main: bool,
@@ -135,56 +137,56 @@ fn collect_findings(
 ) -> Option<()> {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     if is_main {
-        locations::report_truncated_datagram(view, notes);
+        locations::report_truncated_datagram(run, notes);
     }
     match cause.kind {
         CauseKind::Crash | CauseKind::CrashAtStart | CauseKind::Hang => {
-            locations::last_step(view, cause, notes);
+            locations::last_step(run, cause, notes);
             // This replica's log may have differed from its leader's at the time of the crash. Report that only if the
             // statement that crashed uses the log.
-            let (id, log) = (locations::replica_and_time(view, cause)?.0, watched.puts.log?);
+            let (id, log) = (locations::replica_and_time(run, cause)?.0, watched.puts.log?);
             let mut open = watched
                 .differences
                 .iter()
-                .filter(|difference| difference.broken.point.id == id && difference.until > since);
-            // The first mark of an excerpt lists that statement's expressions, such as `len(self.log)` or
-            // `self.log[i]`. Split them at brackets to get the names of the variables.
+                .filter(|difference| difference.violation.point.id == id && difference.until > since);
+            // An excerpt's first *mark* (annotation) lists the expressions of the statement that crashed, such as
+            // `len(self.log)` or `self.log[i]`. Split them at brackets to get the names of the variables.
             let marks =
                 notes.found.iter().flat_map(|(_, finding)| &finding.excerpt).flat_map(|excerpt| excerpt.marks.first());
             let mut names = marks.flat_map(|mark| &mark.values).flat_map(|named| named.0.split(['(', ')', '[']));
             let difference = open.next().filter(|_| names.any(|name| name == log));
-            notes.add_broken(view, difference.map(|difference| difference.broken.clone()));
+            notes.add_violation(run, difference.map(|difference| difference.violation.clone()));
             return Some(());
         }
         CauseKind::NoHello | CauseKind::NoSecondHello | CauseKind::LateHello => {
-            return locations::report_missing_hello(view, cause, notes);
+            return locations::report_missing_hello(run, cause, notes);
         }
-        CauseKind::MisdirectedAnswer => return locations::misdirected(view, notes),
+        CauseKind::MisdirectedAnswer => return locations::misdirected(run, notes),
         CauseKind::Incorrect | CauseKind::NotLinearizable if cause.is_story() => {
-            return wrong_get::explain(view, watched, cause, notes);
+            return wrong_get::explain(run, watched, cause, notes);
         }
-        CauseKind::Incorrect => return locations::report_incorrect_message(view, cause, notes),
+        CauseKind::Incorrect => return locations::report_incorrect_message(run, cause, notes),
         CauseKind::NotLinearizable => {
-            return exceptions::caught(view, since).first().map(|caught| caught.show(view, notes));
+            return exceptions::caught(run, since).first().map(|caught| caught.show(run, notes));
         }
         CauseKind::EarlyAnswer => {
-            let put = view.requests().get(cause.evidence.first()?.request? as usize)?;
-            let (id, sent) = view.ok_of(put)?;
-            match checks::commit(view, &watched.puts, put) {
-                None => locations::sent(view, id, sent, &format!("the `ok` for put #{}", put.number), notes),
-                broken => notes.add_broken(view, broken),
+            let put = run.requests().get(cause.evidence.first()?.request? as usize)?;
+            let (id, sent) = run.ok_of(put)?;
+            match checks::commit(run, &watched.puts, put) {
+                None => locations::sent(run, id, sent, &format!("the `ok` for put #{}", put.number), notes),
+                violation => notes.add_violation(run, violation),
             }
             return Some(());
         }
-        CauseKind::MessageStorm => locations::storm(view, notes),
+        CauseKind::MessageStorm => locations::storm(run, notes),
         CauseKind::RedirectsInACircle | CauseKind::RedirectsToTheDead => {
-            _ = locations::refusals(view, cause, "redirect", notes)
+            _ = locations::refusals(run, cause, "redirect", notes)
         }
-        CauseKind::RepeatedFails => _ = locations::refusals(view, cause, "fail", notes),
+        CauseKind::RepeatedFails => _ = locations::refusals(run, cause, "fail", notes),
         _ => {}
     }
     if is_main {
-        standstill::explain(view, watched, cause, notes);
+        standstill::explain(run, watched, cause, notes);
     }
     Some(())
 }
@@ -196,34 +198,34 @@ fn collect_findings(
 /// - If the replica was handling a message at `point`, this is the time at which it read that message.
 /// - Otherwise a timer began the work. This is then 0.1 ms before `point`, but at least 1 µs after the previous read,
 ///   so that the debugger does not stop at that read.
-fn breakpoint(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
-    let subject = locations::replica_and_time(view, cause);
+fn breakpoint(run: &RecordedRun<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
+    let subject = locations::replica_and_time(run, cause);
     let has_traceback =
-        |id: Id| view.replica(id).exceptions.iter().any(|exception| exception.is_last && !exception.is_caught);
+        |id: Id| run.replica(id).exceptions.iter().any(|exception| exception.is_last && !exception.is_caught);
     match cause.kind {
         // The debugger cannot stop a replica that crashes before its first wait.
         CauseKind::CrashAtStart => return None,
         CauseKind::Crash if subject.is_some_and(|subject| has_traceback(subject.0)) => return subject,
         _ => {}
     }
-    let first_read = || view.ids().find_map(|id| Some(view.after_read(id, view.replica(id).reads.first()?)));
-    let point = point.or(subject.map(|(id, time)| view.after(id, time))).or_else(first_read)?;
-    let last_read = view.reads_before(point).last().map(|read| read.time + Duration::from_micros(1));
+    let first_read = || run.ids().find_map(|id| Some(run.after_read(id, run.replica(id).reads.first()?)));
+    let point = point.or(subject.map(|(id, time)| run.after(id, time))).or_else(first_read)?;
+    let last_read = run.reads_before(point).last().map(|read| read.time + Duration::from_micros(1));
     let after_timer = || point.time.saturating_sub(REACTION_TIME / 20).max(last_read.unwrap_or_default());
-    Some((point.id, view.trigger(point).map_or_else(after_timer, |read| read.time)))
+    Some((point.id, run.triggering_read(point).map_or_else(after_timer, |read| read.time)))
 }
 
 /// Returns a hint for the first violation of each rule that is not `reported` already.
-fn hints(view: &View<'_>, watched: &Watched<'_>, reported: &[Rule]) -> Vec<Diagnosis> {
+fn hints(run: &RecordedRun<'_>, watched: &Watched<'_>, reported: &[Rule]) -> Vec<Diagnosis> {
     let Watched { puts, roles, differences } = watched;
-    let votes = roles.reigns.iter().find_map(|reign| checks::votes(view, roles, reign));
-    let logs = differences.first().map(|difference| difference.broken.clone());
-    let commits = view.requests().iter().find_map(|request| checks::commit(view, puts, request));
-    let found = [votes, logs, commits].into_iter().flatten().filter(|broken| !reported.contains(&broken.rule));
-    let hint = |broken: Broken| {
+    let votes = roles.reigns.iter().find_map(|reign| checks::votes(run, roles, reign));
+    let logs = differences.first().map(|difference| difference.violation.clone());
+    let commits = run.requests().iter().find_map(|request| checks::commit(run, puts, request));
+    let found = [votes, logs, commits].into_iter().flatten().filter(|violation| !reported.contains(&violation.rule));
+    let hint = |violation: Violation| {
         let text = format!(
             "a rule of Raft is broken, which may not concern this failure{}",
-            super::stored::quoted_suffix(&broken.text)
+            super::stored::quoted_suffix(&violation.text)
         );
         Diagnosis::hint(CauseKind::RaftRule, printable(&text))
     };

@@ -5,9 +5,9 @@
 //! a reason for the failure that the bench has found in the messages alone. It comes with *guesses* about the bug, each
 //! of which makes *claims*, such as "a follower answers gets".
 
-use super::checks::{Broken, Rule};
+use super::checks::{Rule, Violation};
 use super::excerpts;
-use super::view::{Point, View};
+use super::recorded_run::{Point, RecordedRun};
 use crate::record::sight::SourceLocation;
 use crate::verdict::causes::{Claim, Excerpt, Finding};
 use leasekv::text::printable;
@@ -15,7 +15,7 @@ use leasekv::text::printable;
 /// A cause gets at most this many findings.
 const MAX_FINDINGS: usize = 4;
 /// A finding gives the values of at most this many variables.
-const MAX_STATES: usize = 4;
+const MAX_VARIABLES: usize = 4;
 
 /// The findings about one cause, the most important first.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(super) struct Notes {
     pub settled: Vec<Claim>,
     /// How many findings are allowed beyond [`MAX_FINDINGS`].
     pub extra_findings: usize,
-    /// Whether the latest finding was dropped. If so, [`values`](Self::values) must not add to an earlier one.
+    /// Whether the latest finding was dropped. If so, [`add_values`](Self::add_values) must not add to an earlier one.
     was_last_dropped: bool,
 }
 
@@ -39,7 +39,7 @@ impl Notes {
     }
 
     /// Adds a finding whose sentence is printed together with its excerpt.
-    pub(super) fn add_shown(&mut self, point: Point, text: String, excerpt: Option<Excerpt>) {
+    pub(super) fn add_with_excerpt(&mut self, point: Point, text: String, excerpt: Option<Excerpt>) {
         let excerpt = excerpt.map(|excerpt| Excerpt { caption: Some(text.clone()), ..excerpt });
         self.add_captioned(point, text, excerpt);
     }
@@ -56,14 +56,22 @@ impl Notes {
 
     /// Adds a sentence about the innermost statement of the call stack `locations`, with an excerpt of the lines that
     /// explain why it ran.
-    pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, locations: &[SourceLocation]) {
-        self.add_shown(point, text, excerpts::why_it_ran(view, point, locations));
+    pub(super) fn add_explained(
+        &mut self,
+        run: &RecordedRun<'_>,
+        point: Point,
+        text: String,
+        locations: &[SourceLocation],
+    ) {
+        self.add_with_excerpt(point, text, excerpts::why_it_ran(run, point, locations));
     }
 
     /// Adds the values that `variables` have at `point` to the last finding.
-    pub(super) fn values(&mut self, view: &View<'_>, point: Point, variables: &[usize]) {
+    pub(super) fn add_values(&mut self, run: &RecordedRun<'_>, point: Point, variables: &[usize]) {
         if let Some((_, last)) = self.found.last_mut().filter(|_| !self.was_last_dropped) {
-            last.states.extend(variables.iter().filter_map(|variable| view.state(point, *variable)).take(MAX_STATES));
+            last.states.extend(
+                variables.iter().filter_map(|variable| run.describe_variable(point, *variable)).take(MAX_VARIABLES),
+            );
         }
     }
 
@@ -74,10 +82,10 @@ impl Notes {
     }
 
     /// Adds a finding for a broken rule of Raft, if there is one.
-    pub(super) fn add_broken(&mut self, view: &View<'_>, broken: Option<Broken>) {
-        if let Some(Broken { rule, point, text, locations }) = broken {
+    pub(super) fn add_violation(&mut self, run: &RecordedRun<'_>, violation: Option<Violation>) {
+        if let Some(Violation { rule, point, text, locations }) = violation {
             self.rules.push(rule);
-            self.add_tested(view, point, text, &locations);
+            self.add_explained(run, point, text, &locations);
         }
     }
 }

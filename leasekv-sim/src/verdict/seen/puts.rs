@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use super::code::last_part;
-use super::roles::has_any;
-use super::view::{Point, View, is_whole};
+use super::recorded_run::{Point, RecordedRun, is_whole};
+use super::roles::contains_any;
 use crate::record::exchange::Request;
 use crate::record::sight::{Edit, Scope, Value};
 use crate::verdict::causes::seconds;
@@ -55,13 +55,13 @@ pub(super) struct Holdings<'a> {
 
 impl<'a> Holdings<'a> {
     /// Looks for `words` in all variables, also inside of longer strings.
-    pub(super) fn new(view: &View<'_>, id: Id, words: &HashSet<&'a str>) -> Holdings<'a> {
+    pub(super) fn new(run: &RecordedRun<'_>, id: Id, words: &HashSet<&'a str>) -> Holdings<'a> {
         let mut all = Holdings::default();
-        for variable in 0..view.replica(id).variables.len() {
+        for variable in 0..run.replica(id).variables.len() {
             let (mut value, mut counts) = (None, HashMap::<&str, i64>::new());
-            for &at in view.history(id, variable) {
-                let edit = &view.change(id, at).edit;
-                let (removed, added) = parts(edit, value.as_ref());
+            for &at in run.history(id, variable) {
+                let edit = &run.change(id, at).edit;
+                let (removed, added) = removed_and_added(edit, value.as_ref());
                 let is_cut = !added.iter().all(|part| is_whole(part));
                 if is_cut {
                     all.partial.insert(variable);
@@ -101,18 +101,18 @@ impl<'a> Holdings<'a> {
     /// - holds by variables that store whole messages
     /// - holds that end within the step in which they began
     /// - holds by local variables that end, at the latest, while the next message is handled
-    pub(super) fn kept(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
+    pub(super) fn kept(&self, run: &RecordedRun<'_>, point: Point, word: &str) -> Vec<Hold> {
         let mut kept: Vec<Hold> = Vec::new();
         for hold in self.of(word).iter().filter(|hold| hold.gained < point.changes) {
-            let change = view.change(point.id, hold.gained);
-            let reads = |at| view.reads_before(view.before_change(point.id, at)).len();
+            let change = run.change(point.id, hold.gained);
+            let reads = |at| run.reads_before(run.before_change(point.id, at)).len();
             let is_brief = hold.lost.is_some_and(|lost| {
                 reads(lost) == reads(hold.gained)
-                    && view.change(point.id, lost).time < change.time + super::view::REACTION_TIME
-                    || view.replica(point.id).variables[hold.variable].scope == Scope::Local
+                    && run.change(point.id, lost).time < change.time + super::recorded_run::REACTION_TIME
+                    || run.replica(point.id).variables[hold.variable].scope == Scope::Local
                         && reads(lost) <= reads(hold.gained) + 1
             });
-            if !is_brief && !view.holds_messages(point.id, hold.variable) {
+            if !is_brief && !run.holds_messages(point.id, hold.variable) {
                 kept.retain(|known| known.variable != hold.variable);
                 kept.push(*hold);
             }
@@ -120,10 +120,11 @@ impl<'a> Holdings<'a> {
         kept
     }
 
-    /// Like [`kept`](Self::kept), but each hold begins when its variable first got `word`. This is for a follower that
-    /// truncates and re-extends its log on each append, and so gains the same put again and again.
-    pub(super) fn since_arrival(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
-        let mut kept = self.kept(view, point, word);
+    /// Like [`kept`](Self::kept), but each hold begins when its variable first got `word`. Some followers truncate and
+    /// extend their log on each append, and so gain the same put again and again. The report should name the first
+    /// time.
+    pub(super) fn since_arrival(&self, run: &RecordedRun<'_>, point: Point, word: &str) -> Vec<Hold> {
+        let mut kept = self.kept(run, point, word);
         for hold in &mut kept {
             let first = self.of(word).iter().find(|other| other.variable == hold.variable);
             hold.gained = first.map_or(hold.gained, |first| first.gained);
@@ -140,7 +141,7 @@ pub(super) fn is_named_log(name: &str) -> bool {
 }
 
 /// What an edit removes from a value, and what it adds.
-fn parts<'v>(edit: &'v Edit, old: Option<&'v Value>) -> (Vec<&'v Value>, Vec<&'v Value>) {
+fn removed_and_added<'v>(edit: &'v Edit, old: Option<&'v Value>) -> (Vec<&'v Value>, Vec<&'v Value>) {
     match (edit, old) {
         (Edit::Set(new), _) => (old.into_iter().collect(), vec![new]),
         (Edit::Gone, _) => (old.into_iter().collect(), Vec::new()),
@@ -171,6 +172,7 @@ fn most_at_once(holds: &[&Hold]) -> usize {
     counts.max().unwrap_or(0)
 }
 
+/// The `words` that occur in the strings of `value`, once for each occurrence.
 fn words_in<'a>(value: &Value, words: &HashSet<&'a str>) -> Vec<&'a str> {
     let mut found = Vec::new();
     value.for_each_text(&mut |text| {
@@ -190,37 +192,38 @@ pub(super) struct Puts<'a> {
 }
 
 impl<'a> Puts<'a> {
-    pub(super) fn new(view: &View<'a>) -> Puts<'a> {
-        let values = view.requests().iter().filter_map(|request| request.value.as_deref()).collect();
-        let by_replica = view.ids().map(|id| Holdings::new(view, id, &values)).collect();
+    pub(super) fn new(run: &RecordedRun<'a>) -> Puts<'a> {
+        let values = run.requests().iter().filter_map(|request| request.value.as_deref()).collect();
+        let by_replica = run.ids().map(|id| Holdings::new(run, id, &values)).collect();
         let mut puts = Puts { values, by_replica, log: None, store: None };
-        (puts.log, puts.store) = puts.recognise(view);
+        (puts.log, puts.store) = puts.recognise(run);
         puts
     }
 
-    fn recognise(&self, view: &View<'a>) -> (Option<&'a str>, Option<&'a str>) {
-        let until = view.watched_until.unwrap_or_default();
-        let acknowledged = view.requests().iter().filter(|request| request.ok.is_some_and(|(time, _)| time <= until));
+    /// Returns the names of the variables that are taken for the log and for the store.
+    fn recognise(&self, run: &RecordedRun<'a>) -> (Option<&'a str>, Option<&'a str>) {
+        let until = run.watched_until.unwrap_or_default();
+        let acknowledged = run.requests().iter().filter(|request| request.ok.is_some_and(|(time, _)| time <= until));
         let acknowledged: HashSet<&str> = acknowledged.filter_map(|put| put.value.as_deref()).collect();
-        let keys: HashSet<&str> = view.requests().iter().map(|request| &*request.key).collect();
+        let keys: HashSet<&str> = run.requests().iter().map(|request| &*request.key).collect();
         // `logs` has three numbers for each candidate variable. `most` is the largest number of puts that it held at
-        // once in any replica. `sum` adds up that number over the replicas. `late` is the sum of the times at which it
-        // got the puts. It breaks ties, because the log gets a put before other lists do.
+        // once in any replica. `sum` adds up that number over the replicas. `gain_times` is the sum of the times at
+        // which it got the puts. It breaks ties, because the log gets a put before other lists do.
         let mut logs: BTreeMap<&str, (usize, usize, Duration)> = BTreeMap::new();
         let mut stores: BTreeMap<&str, usize> = BTreeMap::new();
-        for id in view.ids() {
-            let end = view.after(id, until);
-            for (at, variable) in view.replica(id).variables.iter().enumerate() {
+        for id in run.ids() {
+            let end = run.after(id, until);
+            for (at, variable) in run.replica(id).variables.iter().enumerate() {
                 let holds = acknowledged
                     .iter()
                     .filter_map(|value| self.of(id).of(value).iter().find(|hold| hold.variable == at));
                 let holds: Vec<&Hold> = holds.collect();
                 let (count, time) =
-                    (most_at_once(&holds), holds.iter().map(|hold| view.change(id, hold.gained).time).sum());
+                    (most_at_once(&holds), holds.iter().map(|hold| run.change(id, hold.gained).time).sum());
                 let is_key = |key: &Value| matches!(key, Value::Text(text) if keys.contains(&**text));
-                let is_log = match view.value(end, at).filter(|_| count > 0) {
+                let is_log = match run.value(end, at).filter(|_| count > 0) {
                     Some(Value::Dict(entries)) if entries.iter().any(|(key, _)| is_key(key)) => {
-                        if !has_any(&variable.name, &["pend", "uncommit", "wait", "stag", "buf", "queue"]) {
+                        if !contains_any(&variable.name, &["pend", "uncommit", "wait", "stag", "buf", "queue"]) {
                             *stores.entry(&variable.name).or_default() += count;
                         }
                         false
@@ -230,16 +233,17 @@ impl<'a> Puts<'a> {
                     _ => false,
                 };
                 if is_log && variable.scope != Scope::Local {
-                    let (most, sum, late) = logs.entry(&variable.name).or_default();
-                    (*most, *sum, *late) = (count.max(*most), *sum + count, late.saturating_add(time));
+                    let (most, sum, gain_times) = logs.entry(&variable.name).or_default();
+                    (*most, *sum, *gain_times) = (count.max(*most), *sum + count, gain_times.saturating_add(time));
                 }
             }
         }
         logs.retain(|name, (most, ..)| {
-            *most >= MIN_PUTS && 2 * *most > acknowledged.len() && view.ids().all(|id| self.is_whole(view, id, name))
+            *most >= MIN_PUTS && 2 * *most > acknowledged.len() && run.ids().all(|id| self.is_whole(run, id, name))
         });
-        let log =
-            logs.into_iter().max_by_key(|(name, (_, sum, late))| (is_named_log(name), *sum, std::cmp::Reverse(*late)));
+        let log = logs
+            .into_iter()
+            .max_by_key(|(name, (_, sum, gain_times))| (is_named_log(name), *sum, std::cmp::Reverse(*gain_times)));
         (
             log.map(|candidate| candidate.0),
             stores.into_iter().max_by_key(|candidate| candidate.1).map(|candidate| candidate.0),
@@ -251,15 +255,15 @@ impl<'a> Puts<'a> {
     }
 
     /// Whether every value of the variable with this name was recorded completely.
-    fn is_whole(&self, view: &View<'_>, id: Id, name: &str) -> bool {
-        self.of(id).partial.iter().all(|variable| view.name(id, *variable) != name)
+    fn is_whole(&self, run: &RecordedRun<'_>, id: Id, name: &str) -> bool {
+        self.of(id).partial.iter().all(|variable| run.name(id, *variable) != name)
     }
 
     /// Whether it is certain that the variable with this name did not contain `put` at any time before `point`.
-    pub(super) fn never_had(&self, view: &View<'_>, point: Point, name: &str, put: &Request) -> bool {
-        view.knows(point, name)
-            && self.is_whole(view, point.id, name)
-            && self.holds(view, point.id, name, put).iter().all(|hold| hold.gained >= point.changes)
+    pub(super) fn never_had(&self, run: &RecordedRun<'_>, point: Point, name: &str, put: &Request) -> bool {
+        run.was_recorded(point, name)
+            && self.is_whole(run, point.id, name)
+            && self.holds(run, point.id, name, put).iter().all(|hold| hold.gained >= point.changes)
     }
 
     /// The value of the put in an entry of a log; `None` if the entry has no put.
@@ -268,28 +272,28 @@ impl<'a> Puts<'a> {
     }
 
     /// The periods in which the variable with this name contained `put`.
-    pub(super) fn holds(&self, view: &View<'_>, id: Id, name: &str, put: &Request) -> Vec<Hold> {
+    pub(super) fn holds(&self, run: &RecordedRun<'_>, id: Id, name: &str, put: &Request) -> Vec<Hold> {
         let holds = self.of(id).of(put.value.as_deref().unwrap_or_default());
-        holds.iter().filter(|hold| view.name(id, hold.variable) == name).copied().collect()
+        holds.iter().filter(|hold| run.name(id, hold.variable) == name).copied().collect()
     }
 
     /// Whether the variable with this name has a put at a point.
-    pub(super) fn has(&self, view: &View<'_>, point: Point, name: &str, put: &Request) -> bool {
-        self.holds(view, point.id, name, put).iter().any(|hold| hold.lasts_at(point))
+    pub(super) fn has(&self, run: &RecordedRun<'_>, point: Point, name: &str, put: &Request) -> bool {
+        self.holds(run, point.id, name, put).iter().any(|hold| hold.lasts_at(point))
     }
 }
 
 /// Describes up to three `holds` as of `point`, such as "`self.log` got it at 1.250 s, line 12 in `f`".
-pub(super) fn whereabouts(view: &View<'_>, point: Point, holds: &[Hold]) -> Vec<String> {
+pub(super) fn describe_holds(run: &RecordedRun<'_>, point: Point, holds: &[Hold]) -> Vec<String> {
     let describe = |hold: &Hold| {
-        let (name, gained) = (view.name(point.id, hold.variable), view.change(point.id, hold.gained));
-        let got = format!("`{name}` got it at {}{}", seconds(gained.time), view.line_of(gained));
-        match hold.lost.filter(|at| *at < point.changes).map(|at| view.change(point.id, at)) {
-            Some(lost) => format!("{got}, and lost it at {}{}", seconds(lost.time), view.line_of(lost)),
+        let (name, gained) = (run.name(point.id, hold.variable), run.change(point.id, hold.gained));
+        let got = format!("`{name}` got it at {}{}", seconds(gained.time), run.line_of(gained));
+        match hold.lost.filter(|at| *at < point.changes).map(|at| run.change(point.id, at)) {
+            Some(lost) => format!("{got}, and lost it at {}{}", seconds(lost.time), run.line_of(lost)),
             None => got,
         }
     };
     // `Replica.log` and `self.log` may be the same list under two names, which is reported only once.
-    let key = |hold: &Hold| (last_part(view.name(point.id, hold.variable)), view.change(point.id, hold.gained).time);
+    let key = |hold: &Hold| (last_part(run.name(point.id, hold.variable)), run.change(point.id, hold.gained).time);
     holds.chunk_by(|a, b| key(a) == key(b)).filter_map(<[Hold]>::last).take(3).map(describe).collect()
 }

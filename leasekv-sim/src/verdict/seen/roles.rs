@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::code::last_part;
-use super::view::{Point, View};
+use super::recorded_run::{Point, RecordedRun};
 use crate::record::sight::{Edit, Value};
 use leasekv::id::Id;
 
@@ -39,29 +39,30 @@ pub(super) struct Roles<'a> {
 }
 
 impl<'a> Roles<'a> {
-    pub(super) fn new(view: &View<'a>) -> Roles<'a> {
+    pub(super) fn new(run: &RecordedRun<'a>) -> Roles<'a> {
         // Collect the distinct values of each scalar or string variable, up to one more than `MAX_ROLES`.
         let mut values: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-        for id in view.ids() {
-            for change in &view.replica(id).changes {
+        for id in run.ids() {
+            for change in &run.replica(id).changes {
                 if let Edit::Set(value @ (Value::Plain(_) | Value::Text(_))) = &change.edit {
-                    let known = values.entry(view.name(id, change.variable)).or_default();
+                    let known = values.entry(run.name(id, change.variable)).or_default();
                     if known.len() <= MAX_ROLES && !known.contains(&value) {
                         known.push(value);
                     }
                 }
             }
         }
-        let role = role(view, &values);
+        let role = role(run, &values);
         let mut reigns: Vec<Reign> =
-            view.ids().flat_map(|id| role.map_or_else(Vec::new, |role| reigns(view, id, role))).collect();
+            run.ids().flat_map(|id| role.map_or_else(Vec::new, |role| reigns(run, id, role))).collect();
         reigns.sort_by_key(|reign| reign.start.time);
         let terms = values.iter().filter(|(name, values)| {
-            has_any(last_part(name), &["term", "epoch"])
-                && !has_any(last_part(name), &["last", "prev", "appl", "log", "commit", "vot", "lead", "termin"])
+            contains_any(last_part(name), &["term", "epoch"])
+                && !contains_any(last_part(name), &["last", "prev", "appl", "log", "commit", "vot", "lead", "termin"])
                 && values.len() > 1
                 && values.iter().all(|value| number(value).is_some())
         });
+        // Prefer an attribute such as `self.term` to a plain name, and then the shortest name.
         let term = terms.map(|entry| *entry.0).min_by_key(|name| (name.matches('.').count() == 0, name.len()));
         Roles { role, term, reigns }
     }
@@ -72,18 +73,18 @@ impl<'a> Roles<'a> {
     }
 
     /// The indices of a replica's role and term variables, as far as they were found.
-    pub(super) fn variables(&self, view: &View<'_>, id: Id) -> Vec<usize> {
-        self.role.map(|role| role.0).into_iter().chain(self.term).filter_map(|name| view.variable(id, name)).collect()
+    pub(super) fn variables(&self, run: &RecordedRun<'_>, id: Id) -> Vec<usize> {
+        self.role.map(|role| role.0).into_iter().chain(self.term).filter_map(|name| run.variable(id, name)).collect()
     }
 
     /// The index of the change that began the election before `reign`. That is the last change of the term or, if no
     /// term variable was found, the previous change of the role.
-    pub(super) fn election(&self, view: &View<'_>, reign: &Reign) -> Option<usize> {
-        let variable = view.variable(reign.start.id, self.term.or(self.role.map(|role| role.0))?)?;
-        let history = view.history_before(reign.start, variable);
+    pub(super) fn election_start(&self, run: &RecordedRun<'_>, reign: &Reign) -> Option<usize> {
+        let variable = run.variable(reign.start.id, self.term.or(self.role.map(|role| role.0))?)?;
+        let history = run.history_before(reign.start, variable);
         // If the program replaces the object that contains the variable, the tracer records the variable again,
         // although its value is the same. Skip such repetitions, and take the change that first set the current value.
-        let sets = history.iter().filter_map(|&at| match &view.change(reign.start.id, at).edit {
+        let sets = history.iter().filter_map(|&at| match &run.change(reign.start.id, at).edit {
             Edit::Set(value) => Some((at, value)),
             _ => None,
         });
@@ -96,7 +97,8 @@ pub(super) fn number(value: &Value) -> Option<i64> {
     if let Value::Plain(text) = value { text.parse().ok() } else { None }
 }
 
-pub(super) fn has_any(text: &str, parts: &[&str]) -> bool {
+/// Whether `text`, converted to lower case, contains any of `parts`.
+pub(super) fn contains_any(text: &str, parts: &[&str]) -> bool {
     let text = text.to_lowercase();
     parts.iter().any(|part| text.contains(part))
 }
@@ -106,6 +108,7 @@ pub(super) fn has_any(text: &str, parts: &[&str]) -> bool {
 /// A candidate variable has 2 to [`MAX_ROLES`] distinct values, and its name does not suggest a timer, an index or a
 /// term. A candidate value is one to which some replica changes the variable, and is neither a fraction nor a number
 /// above nine.
+///
 /// The candidates are judged by three signs:
 ///
 /// - The variable has a *role name* if its name contains a word such as `role`, `state` or `lead`.
@@ -115,24 +118,24 @@ pub(super) fn has_any(text: &str, parts: &[&str]) -> bool {
 ///
 /// A candidate is accepted in two cases:
 ///
-/// - The value means leader, and acknowledges puts. If no put was acknowledged, the second sign is not required.
+/// - The value means leader, and acknowledges puts. If no put was acknowledged, meaning leader is enough.
 /// - The variable has a role name, and the value acknowledges puts and is not a replica's ID. In addition, only a
 ///   minority of the replicas had the value when the first sampled put was acknowledged.
 ///
 /// Among the accepted candidates, a value that means leader is preferred, then a role name, and then the shortest name.
-fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Option<(&'a str, &'a Value)> {
-    let puts = view.requests().iter().filter(|request| request.value.is_some());
-    let oks = puts.filter_map(|put| view.ok_of(put)).map(|(id, sent)| view.before_send(id, sent));
-    let oks: Vec<Point> = oks.filter(|point| view.is_watched(point.time)).take(SAMPLES).collect();
+fn role<'a>(run: &RecordedRun<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Option<(&'a str, &'a Value)> {
+    let puts = run.requests().iter().filter(|request| request.value.is_some());
+    let oks = puts.filter_map(|put| run.ok_of(put)).map(|(id, sent)| run.before_send(id, sent));
+    let oks: Vec<Point> = oks.filter(|point| run.is_watched(point.time)).take(SAMPLES).collect();
     let mut found = Vec::new();
     for (&name, values) in values.iter().filter(|entry| (2..=MAX_ROLES).contains(&entry.1.len())) {
-        let has_role_name = has_any(last_part(name), &["role", "state", "status", "mode", "lead"]);
+        let has_role_name = contains_any(last_part(name), &["role", "state", "status", "mode", "lead"]);
         // A replica becomes leader by changing its role. So ignore a value to which no replica ever changes, such as a
         // timeout that is set once.
         let is_ever_changed_to = |value: &&Value| {
-            view.ids().any(|id| {
-                let history = view.variable(id, name).map_or(&[][..], |variable| view.history(id, variable));
-                let edits: Vec<&Edit> = history.iter().map(|at| &view.change(id, *at).edit).collect();
+            run.ids().any(|id| {
+                let history = run.variable(id, name).map_or(&[][..], |variable| run.history(id, variable));
+                let edits: Vec<&Edit> = history.iter().map(|at| &run.change(id, *at).edit).collect();
                 edits
                     .windows(2)
                     .any(|pair| matches!(pair, [Edit::Set(old), Edit::Set(new)] if new == *value && old != new))
@@ -140,7 +143,8 @@ fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Opti
         };
         let is_fractional_or_large =
             |value: &Value| value.to_string().parse().is_ok_and(|amount: f64| amount.fract() != 0.0 || amount > 9.0);
-        let is_timer_or_counter = has_any(last_part(name), &["time", "deadline", "beat", "commit", "index", "term"]);
+        let is_timer_or_counter =
+            contains_any(last_part(name), &["time", "deadline", "beat", "commit", "index", "term"]);
         for value in values
             .iter()
             .copied()
@@ -149,10 +153,10 @@ fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Opti
         {
             let text = value.to_string();
             let has = |point: Point| {
-                view.variable(point.id, name).and_then(|variable| view.value(point, variable)).as_ref() == Some(value)
+                run.variable(point.id, name).and_then(|variable| run.value(point, variable)).as_ref() == Some(value)
             };
             let acknowledges_puts = !oks.is_empty() && 2 * oks.iter().filter(|point| has(**point)).count() > oks.len();
-            let is_in_minority = || view.ids().filter(|id| has(view.after(*id, oks[0].time))).count() < view.majority();
+            let is_in_minority = || run.ids().filter(|id| has(run.after(*id, oks[0].time))).count() < run.majority();
             let word: String = last_part(&text).to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
             let means_leader = word == "leader" && (has_role_name || acknowledges_puts)
                 || has_role_name && ["l", "leaderstate", "leaderrole", "leading"].contains(&word.as_str());
@@ -168,16 +172,16 @@ fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Opti
 }
 
 /// The periods in which the variable `name` of the replica `id` had the value `leader`.
-fn reigns(view: &View<'_>, id: Id, (name, leader): (&str, &Value)) -> Vec<Reign> {
-    let observed = view.report.observed.replicas.iter().find(|replica| replica.id == id);
+fn reigns(run: &RecordedRun<'_>, id: Id, (name, leader): (&str, &Value)) -> Vec<Reign> {
+    let observed = run.report.observed.replicas.iter().find(|replica| replica.id == id);
     let end = observed.and_then(|replica| replica.down_since()).unwrap_or(Duration::MAX);
     let mut found: Vec<Reign> = Vec::new();
     let mut leads = false;
-    for &at in view.variable(id, name).map_or(&[][..], |variable| view.history(id, variable)) {
-        let change = view.change(id, at);
+    for &at in run.variable(id, name).map_or(&[][..], |variable| run.history(id, variable)) {
+        let change = run.change(id, at);
         let led = std::mem::replace(&mut leads, matches!(&change.edit, Edit::Set(value) if value == leader));
         match (led, leads, found.last_mut()) {
-            (false, true, _) => found.push(Reign { start: view.before_change(id, at), until: end }),
+            (false, true, _) => found.push(Reign { start: run.before_change(id, at), until: end }),
             (true, false, Some(last)) => last.until = change.time,
             _ => {}
         }

@@ -9,9 +9,9 @@
 
 use std::time::Duration;
 
+use super::recorded_run::{Point, REACTION_TIME, RecordedRun};
 use super::roles::Roles;
 use super::steps::kind;
-use super::view::{Point, REACTION_TIME, View};
 use super::{Notes, excerpts};
 use crate::record::sight::{Scope, Value};
 use crate::verdict::causes::seconds;
@@ -26,32 +26,32 @@ const LONG_PAUSE: Duration = Duration::from_millis(750);
 /// Reports on `suspect`, the replica that the diagnosis blames so far, if it is silent. Otherwise, if all running
 /// replicas are silent, reports on the one that was the last to send on its own initiative. Returns `None` if it
 /// reports nothing.
-pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, notes: &mut Notes) -> Option<()> {
+pub(super) fn explain(run: &RecordedRun<'_>, roles: &Roles<'_>, suspect: Option<Id>, notes: &mut Notes) -> Option<()> {
     let end_of = |id: Id| {
-        let replica = view.report.observed.replicas.iter().find(|replica| replica.id == id);
-        replica.and_then(|replica| replica.down_since()).map_or(view.known_until, |time| time.min(view.known_until))
+        let replica = run.report.observed.replicas.iter().find(|replica| replica.id == id);
+        replica.and_then(|replica| replica.down_since()).map_or(run.known_until, |time| time.min(run.known_until))
     };
     // The receiver of a malformed message is unknown, so assume that it was a replica.
     let last_of =
-        |id: Id| view.replica(id).sends.iter().rfind(|sent| view.sight.is_for_replicas(sent) || sent.header.is_none());
+        |id: Id| run.replica(id).sends.iter().rfind(|sent| run.sight.is_for_replicas(sent) || sent.header.is_none());
     let is_silent = |id: &Id| last_of(*id).map_or(Duration::ZERO, |sent| sent.time) + SILENCE < end_of(*id);
-    let living = view.ids().filter(|id| end_of(*id) == view.known_until);
+    let living = run.ids().filter(|id| end_of(*id) == run.known_until);
     // Ignore replies when choosing the replica. A replica that only ever replies is silent merely because the others
     // are silent.
     let last_unprompted_send = |id: &Id| {
-        let mut sends = view.replica(*id).sends.iter().filter(|sent| view.sight.is_for_replicas(sent));
-        sends.rfind(|sent| view.trigger(view.before_send(*id, sent)).is_none()).map(|sent| sent.time)
+        let mut sends = run.replica(*id).sends.iter().filter(|sent| run.sight.is_for_replicas(sent));
+        sends.rfind(|sent| run.triggering_read(run.before_send(*id, sent)).is_none()).map(|sent| sent.time)
     };
     let id = suspect.filter(is_silent).or_else(|| {
         living.clone().max_by_key(last_unprompted_send).filter(|_| living.clone().all(|id| is_silent(&id)))
     })?;
-    let (replica, last) = (view.replica(id), last_of(id));
+    let (replica, last) = (run.replica(id), last_of(id));
     let since = last.map_or(Duration::ZERO, |sent| sent.time);
     // The sentence has three parts: the last message (`said`), the end of the silence, and what the replica did
     // meanwhile (`reads`).
     let said = match last {
         Some(sent) => {
-            let (what, at) = (kind(&sent.text), view.code.sent_at(sent));
+            let (what, at) = (kind(&sent.text), run.code.sent_at(sent));
             format!("at {}, {id} sent {what}{at}, and then nothing to any replica", seconds(since))
         }
         None => format!("{id} sent nothing to any replica"),
@@ -66,14 +66,14 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
             .is_some_and(|wait| !wait.is_for_socket && (is_old(wait.time, LONG_PAUSE) || is_old(read, 2 * SILENCE)))
     };
     // Sends and reads are recorded up to `known_until`. Variables are recorded up to `watched_until`.
-    let is_recording_complete = view.known_until == view.report.duration;
+    let is_recording_complete = run.known_until == run.report.duration;
     let late_read = replica
         .reads
         .last()
         .filter(|read| read.time > since + LONG_PAUSE && is_recording_complete && !is_blocked(read.time));
     let reads = match late_read {
         Some(read) => {
-            format!("; it still reads, last at {},{}", seconds(read.time), view.code.at(read.stack))
+            format!("; it still reads, last at {},{}", seconds(read.time), run.code.at(read.stack))
         }
         None => replica.wait.map_or_else(String::new, |wait| {
             let what = match (wait.is_for_socket, wait.has_timeout) {
@@ -81,29 +81,29 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
                 (true, false) => "waits for a datagram, without a timeout,",
                 (false, _) => "waits, but not for its socket,",
             };
-            format!("; in the end it {what}{}", view.code.at(wait.stack))
+            format!("; in the end it {what}{}", run.code.at(wait.stack))
         }),
     };
-    let point = last.map_or_else(|| view.after(id, since), |sent| view.before_send(id, sent));
-    let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
+    let point = last.map_or_else(|| run.after(id, since), |sent| run.before_send(id, sent));
+    let end = if end_of(id) == run.report.duration { "the run ended at " } else { "" };
     let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
     // If the replica has been in its last wait for long, show that line. The wait explains the silence better than the
     // `if` statements that led to the last send.
     let wait = replica.wait.filter(|wait| wait.time + LONG_PAUSE < end_of(id));
-    let point = wait.map_or(point, |wait| view.after(id, wait.time));
+    let point = wait.map_or(point, |wait| run.after(id, wait.time));
     let excerpt = wait.and_then(|wait| {
         // If the replica still reads, the wait is worth showing only if the excerpt also shows where its timeout came
         // from. One mark is the wait itself, so that takes a second mark.
-        let excerpt = excerpts::why_it_ran(view, point, view.code.locations(wait.stack))?;
+        let excerpt = excerpts::why_it_ran(run, point, run.code.locations(wait.stack))?;
         (late_read.is_none() || wait.has_timeout && excerpt.marks.len() > 1).then_some(excerpt)
     });
-    notes.add_shown(point, text, excerpt);
-    if let Some(until) = view.watched_until.filter(|time| *time > since) {
-        let last_point = view.after(id, until.min(end_of(id)));
+    notes.add_with_excerpt(point, text, excerpt);
+    if let Some(until) = run.watched_until.filter(|time| *time > since) {
+        let last_point = run.after(id, until.min(end_of(id)));
         match roles.role {
-            Some(_) => notes.values(view, last_point, &roles.variables(view, id)),
+            Some(_) => notes.add_values(run, last_point, &roles.variables(run, id)),
             None => {
-                notes.values(view, last_point, &last_changed(view, last_point, since.saturating_sub(REACTION_TIME)))
+                notes.add_values(run, last_point, &last_changed(run, last_point, since.saturating_sub(REACTION_TIME)))
             }
         }
     }
@@ -113,16 +113,14 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
 /// The variables whose last change before `point` was at `since` or later. Attributes and globals come before locals.
 /// Within each group, strings and names such as `Role.LEADER` come first, because they are more informative than
 /// numbers.
-fn last_changed(view: &View<'_>, point: Point, since: Duration) -> Vec<usize> {
-    let variables = view.replica(point.id).variables.iter().enumerate();
+fn last_changed(run: &RecordedRun<'_>, point: Point, since: Duration) -> Vec<usize> {
+    let variables = run.replica(point.id).variables.iter().enumerate();
     let mut changed: Vec<_> = variables
-        .filter(|(at, _)| !view.holds_messages(point.id, *at))
+        .filter(|(at, _)| !run.holds_messages(point.id, *at))
         .filter_map(|(at, variable)| {
-            let last = *view
-                .history_before(point, at)
-                .last()
-                .filter(|change| view.change(point.id, **change).time >= since)?;
-            let is_word = match view.value(point, at)? {
+            let last =
+                *run.history_before(point, at).last().filter(|change| run.change(point.id, **change).time >= since)?;
+            let is_word = match run.value(point, at)? {
                 Value::Plain(text) if text.starts_with('<') => return None,
                 Value::Plain(text) => text.starts_with(char::is_alphabetic),
                 other => matches!(other, Value::Text(_)),

@@ -38,11 +38,11 @@
 //! - A *stall* is a lack of progress since some time, such as a put that is never applied.
 //! - A *hub* is a function that all kinds of messages pass through, such as the main loop.
 //! - A *span* is a range of source text, and a *path* is a name such as `self.log` or `message.term`.
-//! - `View::is_same_step` uses "step" in another sense: the handling of one message or timer.
+//! - `RecordedRun::is_same_step` uses "step" in another sense: the handling of one message or timer.
 
 use super::code::{assigns, last_part};
+use super::recorded_run::{Point, RecordedRun};
 use super::stalls::{Blocker, Stall, is_role_or_type};
-use super::view::{Point, View};
 use crate::record::sight::{Expression, Probe, SourceLocation, Span};
 use crate::record::syntax::{Kind, Part, Role, Statement};
 
@@ -95,9 +95,9 @@ pub(super) struct Step<'a> {
     pub link: Link<'a>,
     /// The calls that led to it, as far as they are known.
     callers: &'a [SourceLocation],
-    /// Further values from this step's probe. They belong to statements that this step depends on: the assignments of
-    /// its locals, and the functions that it called.
-    behind: &'a [Expression],
+    /// Further values from this step's probe. They were recorded for statements on which this step depends: the
+    /// assignments of its locals, and the statements in the functions that it called.
+    dependency_values: &'a [Expression],
 }
 
 /// Why a step is in the slice.
@@ -113,6 +113,7 @@ pub(super) enum Link<'a> {
     Blocks(Blocker<'a>),
 }
 
+/// A step with its weight.
 pub(super) struct Weighted<'a> {
     /// In a finished slice, the step's fraction of the total weight. For a dependency that has not been followed yet,
     /// its [`share`].
@@ -122,13 +123,13 @@ pub(super) struct Weighted<'a> {
 
 impl<'a> Step<'a> {
     fn new(statement: &'a Statement, point: Point, link: Link<'a>) -> Step<'a> {
-        Step { statement, span: statement.span(), point, recorded: None, link, callers: &[], behind: &[] }
+        Step { statement, span: statement.span(), point, recorded: None, link, callers: &[], dependency_values: &[] }
     }
 
     /// The step for the innermost traced frame of the call stack `locations`.
-    pub(super) fn at(view: &View<'a>, point: Point, locations: &'a [SourceLocation]) -> Option<Step<'a>> {
+    pub(super) fn at(run: &RecordedRun<'a>, point: Point, locations: &'a [SourceLocation]) -> Option<Step<'a>> {
         let depth = locations.iter().position(SourceLocation::is_traced)?;
-        let step = Step::new(view.code.statement(&locations[depth])?, point, Link::Action);
+        let step = Step::new(run.code.statement(&locations[depth])?, point, Link::Action);
         Some(Step { callers: &locations[depth + 1..], ..step })
     }
 
@@ -138,19 +139,21 @@ impl<'a> Step<'a> {
 
     /// Attaches the values of `probe`, and restricts the step to the expression that the probe recorded.
     pub(super) fn with(self, probe: Option<&'a Probe>) -> Step<'a> {
-        let Some((first, behind)) = probe.and_then(|probe| probe.expressions.split_first()) else { return self };
-        Step { span: first.span, recorded: Some(first), behind, ..self }
+        let Some((first, dependency_values)) = probe.and_then(|probe| probe.expressions.split_first()) else {
+            return self;
+        };
+        Step { span: first.span, recorded: Some(first), dependency_values, ..self }
     }
 
     fn weighted(self, weight: f64) -> Weighted<'a> {
         Weighted { weight, step: self }
     }
 
-    /// Returns the step for an earlier `statement` on which this step depends. If `behind` has values of that
-    /// statement, the new step gets them.
+    /// Returns the step for an earlier `statement` on which this step depends. If `dependency_values` has values of
+    /// that statement, the new step gets them.
     fn back_to(self, statement: &'a Statement) -> Step<'a> {
-        let mut behind = self.behind.iter().filter(|_| statement.source == self.statement.source);
-        let recorded = behind.find(|expression| statement.span().contains(expression.span));
+        let mut dependency_values = self.dependency_values.iter().filter(|_| statement.source == self.statement.source);
+        let recorded = dependency_values.find(|expression| statement.span().contains(expression.span));
         Step {
             statement,
             span: recorded.map_or(statement.span(), |expression| expression.span),
@@ -178,10 +181,10 @@ impl<'a> Step<'a> {
         self.statement.parts(role, self.span)
     }
 
-    /// Whether the step only receives or dispatches a message, and so is left out of the slice. A dispatch that keeps a
-    /// needed statement from running is not routine.
-    fn is_routine(&self, view: &View<'_>) -> bool {
-        !matches!(self.link, Link::Blocks(_)) && view.code.dispatches(self.statement, self.span)
+    /// Whether the step only receives or parses a message, or dispatches on its type. Such steps are left out of the
+    /// slice. The exception is a dispatch that keeps a needed statement from running.
+    fn only_receives_or_dispatches(&self, run: &RecordedRun<'_>) -> bool {
+        !matches!(self.link, Link::Blocks(_)) && run.code.dispatches(self.statement, self.span)
             || self.parts(Role::Call).any(|call| ["recv", "recvfrom", "loads"].contains(&&*call.name))
     }
 
@@ -204,8 +207,9 @@ impl<'a> Step<'a> {
     }
 }
 
+/// The state of the search for one slice.
 pub(super) struct Slice<'v, 'a> {
-    view: &'v View<'a>,
+    run: &'v RecordedRun<'a>,
     /// Set if the slice explains why something does not happen. Assignments that no longer run are then followed too.
     stall: Option<Stall>,
     found: Vec<Weighted<'a>>,
@@ -214,18 +218,18 @@ pub(super) struct Slice<'v, 'a> {
 impl<'v, 'a> Slice<'v, 'a> {
     /// Computes the slice of `starts`. Returns each statement once, with the sum of its weights, the highest weight
     /// first.
-    pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
-        let mut slice = Slice { view, stall, found: Vec::new() };
+    pub(super) fn of(run: &'v RecordedRun<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
+        let mut slice = Slice { run, stall, found: Vec::new() };
         starts.iter().for_each(|start| slice.follow(1.0 / starts.len() as f64, *start, &mut Vec::new()));
         // Drop calls of `select` and `poll`, unless a timeout led to the symptom, or such a call keeps a statement from
         // running.
         let is_timeout = |step: &Step<'a>| match step.link {
-            Link::Blocks(_) => view.code.waits(step.statement),
-            _ => starts.iter().any(|start| start.is(step)) && view.trigger(step.point).is_none(),
+            Link::Blocks(_) => run.code.waits(step.statement),
+            _ => starts.iter().any(|start| start.is(step)) && run.triggering_read(step.point).is_none(),
         };
         let has_timeout = slice.found.iter().any(|found| is_timeout(&found.step));
         slice.found.retain(|Weighted { step, .. }| {
-            !step.is_routine(view) && (has_timeout || !view.code.waits(step.statement))
+            !step.only_receives_or_dispatches(run) && (has_timeout || !run.code.waits(step.statement))
         });
         slice.found.sort_by(|a, b| b.weight.total_cmp(&a.weight));
         let mut merged: Vec<Weighted<'a>> = Vec::new();
@@ -241,8 +245,8 @@ impl<'v, 'a> Slice<'v, 'a> {
 
     /// Traces one field of a sent message. Returns the expression that produced the value, followed by those that
     /// copied it into the message.
-    pub(super) fn of_field(view: &'v View<'a>, send: Step<'a>, field: &str) -> Vec<Step<'a>> {
-        let slice = Slice { view, stall: None, found: Vec::new() };
+    pub(super) fn of_field(run: &'v RecordedRun<'a>, send: Step<'a>, field: &str) -> Vec<Step<'a>> {
+        let slice = Slice { run, stall: None, found: Vec::new() };
         let value =
             |all: Vec<Weighted<'a>>| all.last().map(|last| last.step).filter(|step| step.statement.kind != Kind::Test);
         let frames = slice.frames(send).flat_map(|frame| [Some(frame), value(slice.results(frame))]).flatten();
@@ -253,7 +257,7 @@ impl<'v, 'a> Slice<'v, 'a> {
             [copied] => value(slice.origins(*step, &copied.name)),
             _ => None,
         };
-        let steps = std::iter::successors(last, origin).take_while(|step| !step.is_routine(view));
+        let steps = std::iter::successors(last, origin).take_while(|step| !step.only_receives_or_dispatches(run));
         let mut steps: Vec<_> = steps.take(MAX_DEPTH).collect();
         steps.reverse();
         steps
@@ -262,7 +266,7 @@ impl<'v, 'a> Slice<'v, 'a> {
     /// Divides `weight` between `step` and its dependencies, and follows those recursively. `path` has the steps from
     /// the symptom to here, which prevents cycles.
     fn follow(&mut self, weight: f64, step: Step<'a>, path: &mut Vec<Step<'a>>) {
-        let is_old = path.last().is_some_and(|previous| !self.view.is_same_step(previous.point, step.point));
+        let is_old = path.last().is_some_and(|previous| !self.run.is_same_step(previous.point, step.point));
         path.push(step);
         let mut next = self.conditions(step);
         next.extend(self.results(step));
@@ -285,19 +289,21 @@ impl<'v, 'a> Slice<'v, 'a> {
     }
 
     /// The last recorded execution of `statement` before `step`. `None` if it is not among the [recent
-    /// probes](View::recent_probes).
+    /// probes](RecordedRun::recent_probes).
     fn probed(&self, step: Step<'a>, statement: &'a Statement) -> Option<Step<'a>> {
-        let probe = self.view.recent_probes(step.point).find(|probe| self.view.is_probe_of(probe, statement))?;
-        Some(Step { point: self.view.at_probe(step.point.id, probe), ..step.back_to(statement) }.with(Some(probe)))
+        let probe = self.run.recent_probes(step.point).find(|probe| self.run.is_probe_of(probe, statement))?;
+        Some(Step { point: self.run.at_probe(step.point.id, probe), ..step.back_to(statement) }.with(Some(probe)))
     }
 
     /// A step, and the calls that led to it.
     fn frames(&self, step: Step<'a>) -> impl Iterator<Item = Step<'a>> + Clone {
-        std::iter::successors(Some(step), |frame| Step::at(self.view, frame.point, frame.callers))
+        std::iter::successors(Some(step), |frame| Step::at(self.run, frame.point, frame.callers))
     }
 
     /// The conditions that let an action or a change run.
     fn conditions(&self, step: Step<'a>) -> Vec<Weighted<'a>> {
+        // The step is only one part of its statement, such as a field of a message, and takes its value from a
+        // variable.
         let is_passed_on = step.span != step.statement.span() && step.parts(Role::Read).next().is_some();
         let mut share = match step.link {
             Link::Action | Link::Change if is_passed_on => share::GUARD_OF_COPY,
@@ -307,7 +313,7 @@ impl<'v, 'a> Slice<'v, 'a> {
         };
         let mut found = Vec::new();
         for frame in self.frames(step) {
-            for (test, outcome) in self.view.code.guards(frame.statement) {
+            for (test, outcome) in self.run.code.guards(frame.statement) {
                 // Skip the conditions that are true for every message, such as the result of `select`.
                 if test.parts.iter().any(|part| ["select", "poll", "__name__"].contains(&&*part.name)) {
                     continue;
@@ -320,7 +326,7 @@ impl<'v, 'a> Slice<'v, 'a> {
                 // request is answered. So treat its outcome as unknown, which lowers its share.
                 let outcome = outcome_of(&test)
                     .filter(|_| test.parts(Role::Read).all(|read| !last_part(&read.name).eq_ignore_ascii_case("mid")));
-                match (outcome, changes.any(|change| self.view.is_same_step(change.point, test.point))) {
+                match (outcome, changes.any(|change| self.run.is_same_step(change.point, test.point))) {
                     (Some(true), true) => found.push(test.weighted(share * share::IF_TRIGGERED)),
                     (Some(true), false) => found.push(test.weighted(share)),
                     _ => {
@@ -339,14 +345,14 @@ impl<'v, 'a> Slice<'v, 'a> {
         let mut found = Vec::new();
         let properties = step.parts(Role::Read).filter_map(|read| Some(read.name.rsplit_once('.')?.1));
         for name in step.parts(Role::Call).map(|call| &*call.name).chain(properties) {
-            let body = self.view.code.statements().filter(|statement| statement.function == name);
+            let body = self.run.code.statements().filter(|statement| statement.function == name);
             let returns = body.filter(|statement| statement.kind == Kind::Jump && !statement.parts.is_empty());
             let mut returns: Vec<_> =
                 returns.map(|statement| Step { callers: &[], ..step.back_to(statement) }).collect();
             // Include the conditions that chose among the function's `return` statements.
             let tests = returns
                 .iter()
-                .filter_map(|result| self.probed(*result, self.view.code.guards(result.statement).next()?.0));
+                .filter_map(|result| self.probed(*result, self.run.code.guards(result.statement).next()?.0));
             found.extend(tests.map(|test| test.weighted(share::DIRECT / returns.len() as f64)));
             if returns.len() > 1 {
                 returns.retain(|result| result.recorded.is_some());
@@ -358,15 +364,15 @@ impl<'v, 'a> Slice<'v, 'a> {
 
     /// Where the value of a path such as `self.log`, `index` or `message.term` came from.
     fn origins(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
-        let code = &self.view.code;
+        let code = &self.run.code;
         let (root, field) = path.split_once('.').map_or((path, None), |(root, _)| (root, Some(last_part(path))));
         // Skip a whole object: its attributes are separate variables, which are followed where they are read.
-        if field.is_none() && self.view.has_attributes(step.point.id, root) {
+        if field.is_none() && self.run.has_attributes(step.point.id, root) {
             return Vec::new();
         }
         let binds = |statement: &Statement| statement.locals.iter().any(|local| local == root);
         if !code.is_parameter(step.statement, root) && !code.body(step.statement).any(binds) {
-            return self.shared(step, path);
+            return self.attribute_or_global(step, path);
         }
         let Some(field) = field else { return self.local(step, root) };
         // The path begins with a parameter or a local, which may hold a message or the replica's state. If some
@@ -380,14 +386,17 @@ impl<'v, 'a> Slice<'v, 'a> {
             .flat_map(|statement| statement.names(Role::Read));
         let is_passed = sources.all(|name| code.is_parameter(step.statement, name));
         let may_be_message = !is_state && (is_passed || code.is_hub(&step.statement.location()));
-        match self.view.handled(step.point).filter(|read| may_be_message && read.text.contains(&format!("\"{field}\"")))
+        match self
+            .run
+            .handled_read(step.point)
+            .filter(|read| may_be_message && read.text.contains(&format!("\"{field}\"")))
         {
             Some(_) if ["src", "dst", "MID"].contains(&field) => Vec::new(),
-            Some(read) => Vec::from_iter(self.view.send_of(read).and_then(|(id, sent)| {
-                let send = Step::at(self.view, self.view.before_send(id, sent), code.makers(sent))?;
+            Some(read) => Vec::from_iter(self.run.send_of(read).and_then(|(id, sent)| {
+                let send = Step::at(self.run, self.run.before_send(id, sent), code.creating_stack(sent))?;
                 Some(self.field(send, field).weighted(share::FRESH))
             })),
-            None => self.shared(step, path),
+            None => self.attribute_or_global(step, path),
         }
     }
 
@@ -400,12 +409,14 @@ impl<'v, 'a> Slice<'v, 'a> {
         maker.map_or(send, |maker| Step { link: Link::Action, ..maker.narrowed(field) })
     }
 
-    /// The last assignment of a local before `step`, and the conditions that selected it. The assignment is omitted if
-    /// the recording does not show whether it ran. If no assignment ran, this returns the argument for the parameter of
-    /// that name.
+    /// The last assignment of the local `name` before `step`, and the conditions that decided whether that assignment
+    /// ran. The assignment itself is omitted if the recording does not show whether it ran. If no assignment ran,
+    /// `name` may be a parameter, and the result has the caller's argument instead.
     fn local(&self, step: Step<'a>, name: &str) -> Vec<Weighted<'a>> {
-        let (code, user) = (&self.view.code, step.statement);
-        let is_around = |test: &Statement| code.guards(user).find(|guard| guard.0.is(test)).map(|guard| guard.1);
+        let (code, user) = (&self.run.code, step.statement);
+        // If `test` is a condition around `step`, this gives the outcome that it must have had.
+        let outcome_if_enclosing =
+            |test: &Statement| code.guards(user).find(|guard| guard.0.is(test)).map(|guard| guard.1);
         let all = code
             .body(user)
             .filter(|statement| statement.locals.iter().chain(&statement.writes).any(|target| target == name));
@@ -415,7 +426,8 @@ impl<'v, 'a> Slice<'v, 'a> {
             let tests = code
                 .body(user)
                 .filter(|test| test.kind == Kind::Test && (assignment.line..user.line).contains(&test.line));
-            let tests = tests.filter(|test| code.guards(test).all(|guard| is_around(guard.0) == Some(guard.1)));
+            let tests =
+                tests.filter(|test| code.guards(test).all(|guard| outcome_if_enclosing(guard.0) == Some(guard.1)));
             let mut records = [step]
                 .into_iter()
                 .chain(tests.filter_map(|test| self.probed(step, test)))
@@ -428,20 +440,22 @@ impl<'v, 'a> Slice<'v, 'a> {
             if assignment.recorded.is_none() && assignment.statement.line >= user.line {
                 // The assignment comes later in the source, so it can only have run in an earlier iteration of a loop.
                 if !assignment.statement.is(user)
-                    && guards
-                        .any(|guard| guard.0.kind == Kind::Loop && (guard.0.is(user) || is_around(guard.0).is_some()))
+                    && guards.any(|guard| {
+                        guard.0.kind == Kind::Loop && (guard.0.is(user) || outcome_if_enclosing(guard.0).is_some())
+                    })
                 {
                     found.extend(self.last_change(step, name).map(|change| change.weighted(share::INDIRECT)));
                     return found;
                 }
                 continue;
             }
+            // Find out from the conditions around the assignment whether it ran. `None` means that this is unknown.
             let mut has_run = Some(true);
-            for (test, wanted) in guards.filter(|guard| is_around(guard.0) != Some(guard.1)) {
+            for (test, wanted) in guards.filter(|guard| outcome_if_enclosing(guard.0) != Some(guard.1)) {
                 let probed = self.probed(step, test);
                 let outcome = probed.as_ref().and_then(outcome_of);
                 found.extend(probed.map(|test| test.weighted(outcome.map_or(share::UNLIKELY, |_| share::DIRECT))));
-                match outcome.or(is_around(test)).filter(|_| test.kind != Kind::Loop) {
+                match outcome.or(outcome_if_enclosing(test)).filter(|_| test.kind != Kind::Loop) {
                     Some(outcome) if outcome == wanted => {}
                     other => has_run = other.map(|_| false),
                 }
@@ -460,9 +474,9 @@ impl<'v, 'a> Slice<'v, 'a> {
     /// The argument that the caller passed for the parameter `name`. If the call stack is unknown, this works only for
     /// a function with a single caller.
     fn argument(&self, step: Step<'a>, name: &str) -> Option<Step<'a>> {
-        let function = self.view.code.function(step.statement)?;
+        let function = self.run.code.function(step.statement)?;
         let position = function.locals.iter().position(|parameter| parameter == name)?;
-        let mut callers = self.view.code.callers(&function.function);
+        let mut callers = self.run.code.callers(&function.function);
         let only = callers
             .next()
             .filter(|_| callers.next().is_none())
@@ -474,42 +488,41 @@ impl<'v, 'a> Slice<'v, 'a> {
 
     /// The step that last changed the variable at `path` before `step`.
     fn last_change(&self, step: Step<'a>, path: &str) -> Option<Step<'a>> {
-        let view = self.view;
-        let at = match view.variable_at(step.point.id, path) {
-            Some(variable) => view.history_before(step.point, variable).last().copied(),
+        let run = self.run;
+        let at = match run.variable_at(step.point.id, path) {
+            Some(variable) => run.history_before(step.point, variable).last().copied(),
             // An attribute of an object inside a list or dict is not recorded as a variable. Use the last change by any
             // statement that writes an attribute of that name.
-            None => view.code.writers(path).filter_map(|writer| view.last_change_by(step.point, writer)).max(),
+            None => run.code.writers(path).filter_map(|writer| run.last_change_by(step.point, writer)).max(),
         };
-        let point = view.before_change(step.point.id, at.filter(|_| view.is_watched(step.point.time))?);
-        let change = Step { link: Link::Change, ..Step::at(view, point, view.changers(point))? };
+        let point = run.before_change(step.point.id, at.filter(|_| run.is_watched(step.point.time))?);
+        let change = Step { link: Link::Change, ..Step::at(run, point, run.change_stack(point))? };
         // An attribute may get its default value in a class body. The tracer first sees that attribute when the object
         // is assigned to a variable. That assignment did not produce the attribute's value, so it is not a dependency.
-        let is_default =
-            |other: &Statement| other.scope != 0 && !other.is_silent && view.code.function(other).is_none();
-        if view.history_before(point, view.change(point.id, point.changes).variable).is_empty()
+        let is_default = |other: &Statement| other.scope != 0 && !other.is_silent && run.code.function(other).is_none();
+        if run.history_before(point, run.change(point.id, point.changes).variable).is_empty()
             && !assigns(change.statement, path)
             && change.statement.part(Role::Field, last_part(path)).is_none()
-            && view.code.statements().any(|other| assigns(other, path) && is_default(other))
+            && run.code.statements().any(|other| assigns(other, path) && is_default(other))
         {
             return None;
         }
-        let mut probes = view.probes_before(point).take_while(|probe| probe.changes == point.changes);
-        Some(change.with(probes.find(|probe| view.is_probe_of(probe, change.statement))).narrowed(last_part(path)))
+        let mut probes = run.probes_before(point).take_while(|probe| probe.changes == point.changes);
+        Some(change.with(probes.find(|probe| run.is_probe_of(probe, change.statement))).narrowed(last_part(path)))
     }
 
     /// The last assignment of an attribute or a global.
     ///
     /// In a stall, the question is why the variable does not change. The result then also has the assignments that run
     /// without ever changing the variable, and the conditions that keep the other assignments from running.
-    fn shared(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
-        let (view, change) = (self.view, self.last_change(step, path));
-        let mut writers: Vec<_> = view.code.writers(path).collect();
+    fn attribute_or_global(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
+        let (run, change) = (self.run, self.last_change(step, path));
+        let mut writers: Vec<_> = run.code.writers(path).collect();
         // A constant that is not computed, such as an ID or a socket, explains nothing.
         let is_constant =
             |change: &Step<'_>| ["<module>", "__init__"].contains(&&*change.statement.function) && writers.len() == 1;
         let change = change.filter(|change| !is_constant(change) || change.parts(Role::Operation).next().is_some());
-        let is_fresh = change.is_some_and(|change| view.is_same_step(change.point, step.point));
+        let is_fresh = change.is_some_and(|change| run.is_same_step(change.point, step.point));
         let share = |change: &Step<'_>| match writers.iter().any(|writer| writer.is(change.statement)) {
             _ if is_fresh => share::FRESH,
             true if change.own_share() > share::PLAIN => share::OLD_COMPUTATION,
@@ -518,18 +531,18 @@ impl<'v, 'a> Slice<'v, 'a> {
         let mut found = Vec::from_iter(change.map(|change| change.weighted(share(&change))));
         let Some(stall) = self.stall.map(|stall| Stall { id: Some(step.point.id), ..stall }) else { return found };
         if !is_fresh {
-            let idle = writers.iter().filter(|writer| stall.runs(view, writer) && !view.has_changed(writer));
+            let idle = writers.iter().filter(|writer| stall.runs(run, writer) && !run.has_changed(writer));
             let idle =
                 idle.map(|writer| self.probed(step, writer).unwrap_or(Step::new(writer, step.point, Link::Value)));
             found.extend(idle.map(|writer| writer.narrowed(last_part(path)).weighted(share::IDLE_WRITER)));
         }
         if !is_fresh && !matches!(step.link, Link::Change) {
-            writers.retain(|writer| view.code.guards(writer).all(|guard| !guard.0.is(step.statement)));
-            let is_stuck = writers.iter().all(|writer| !stall.runs(view, writer));
-            // If some assignment of the variable still runs, ignore those that have changed it before: they are known
-            // to work.
-            writers.retain(|writer| is_stuck || !view.has_changed(writer));
-            let blockers = stall.blockers(view, &writers);
+            writers.retain(|writer| run.code.guards(writer).all(|guard| !guard.0.is(step.statement)));
+            let is_stuck = writers.iter().all(|writer| !stall.runs(run, writer));
+            // If some assignment of the variable still runs, ignore the assignments that have changed a variable
+            // before, because they are known to work.
+            writers.retain(|writer| is_stuck || !run.has_changed(writer));
+            let blockers = stall.blockers(run, &writers);
             // If a simple condition blocks the very assignment that would make it true, that is already the
             // explanation.
             let is_circular = is_stuck && blockers.iter().any(|blocker| blocker.test.is(step.statement));

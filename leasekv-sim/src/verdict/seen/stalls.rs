@@ -26,8 +26,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::code::last_part;
-use super::roles::has_any;
-use super::view::{Point, REACTION_TIME, View};
+use super::recorded_run::{Point, REACTION_TIME, RecordedRun};
+use super::roles::contains_any;
 use crate::record::sight::Probe;
 use crate::record::syntax::{Kind, Role, Statement};
 use crate::verdict::causes::seconds;
@@ -58,71 +58,75 @@ pub(super) struct Blocker<'a> {
 }
 
 impl Stall {
-    fn last_run(self, view: &View<'_>, statement: &Statement) -> Option<(Duration, Id)> {
-        let ids = view.ids().filter(|id| self.id.is_none_or(|only| only == *id));
-        ids.filter_map(|id| Some((*view.replica(id).last_runs.get(&(statement.source, statement.line))?, id))).max()
+    /// When the statement last ran, and in which replica. Only the replicas that the stall concerns are considered.
+    fn last_run(self, run: &RecordedRun<'_>, statement: &Statement) -> Option<(Duration, Id)> {
+        let ids = run.ids().filter(|id| self.id.is_none_or(|only| only == *id));
+        ids.filter_map(|id| Some((*run.replica(id).last_runs.get(&(statement.source, statement.line))?, id))).max()
     }
 
     /// Whether a statement still runs during the stall.
-    pub(super) fn runs(self, view: &View<'_>, statement: &Statement) -> bool {
-        self.last_run(view, statement).is_some_and(|last| last.0 >= self.since + GRACE)
+    pub(super) fn runs(self, run: &RecordedRun<'_>, statement: &Statement) -> bool {
+        self.last_run(run, statement).is_some_and(|last| last.0 >= self.since + GRACE)
     }
 
     /// Whether a statement has led to a send after the watched time. If so, the statement was only late, and is not
     /// blocked.
-    pub(super) fn ends_unwatched(self, view: &View<'_>, statement: &Statement) -> bool {
-        let ids = view.ids().filter(|id| self.id.is_none_or(|only| only == *id));
-        let sends = ids.flat_map(|id| &view.replica(id).sends).filter(|sent| !view.is_watched(sent.time));
+    pub(super) fn runs_after_watched_time(self, run: &RecordedRun<'_>, statement: &Statement) -> bool {
+        let ids = run.ids().filter(|id| self.id.is_none_or(|only| only == *id));
+        let sends = ids.flat_map(|id| &run.replica(id).sends).filter(|sent| !run.is_watched(sent.time));
         let stacks: HashSet<_> = sends.map(|sent| sent.stack).collect();
-        let locations = stacks.into_iter().flat_map(|stack| view.code.locations(stack));
+        let locations = stacks.into_iter().flat_map(|stack| run.code.locations(stack));
         // The statement need not be on the send's call stack. It also counts if the send comes later in the same block.
-        locations.filter_map(|location| view.code.statement(location)).any(|sender| {
-            let mut guards = view.code.guards(sender).map(|(test, outcome)| Some((test.line, outcome)));
-            let is_behind = sender.source == statement.source && sender.line > statement.line;
-            sender.is(statement) || is_behind && guards.any(|guard| guard == statement.guard)
+        locations.filter_map(|location| run.code.statement(location)).any(|sender| {
+            let mut guards = run.code.guards(sender).map(|(test, outcome)| Some((test.line, outcome)));
+            let is_later = sender.source == statement.source && sender.line > statement.line;
+            sender.is(statement) || is_later && guards.any(|guard| guard == statement.guard)
         })
     }
 
+    /// The same stall, but for all replicas.
     fn anywhere(self) -> Stall {
         Stall { id: None, ..self }
     }
 
     /// Describes when the statement that a blocker skips last ran. The text names the replica if it is not the
     /// blocker's, or if other replicas still run the statement.
-    pub(super) fn remark(self, view: &View<'_>, blocker: &Blocker<'_>) -> String {
-        let id = Some(blocker.point.id).filter(|_| self.anywhere().runs(view, blocker.skipped));
-        let last = Stall { id, ..self }.last_run(view, blocker.skipped);
+    pub(super) fn remark(self, run: &RecordedRun<'_>, blocker: &Blocker<'_>) -> String {
+        let id = Some(blocker.point.id).filter(|_| self.anywhere().runs(run, blocker.skipped));
+        let last = Stall { id, ..self }.last_run(run, blocker.skipped);
         let mut text = last.map_or_else(|| "never ran".to_owned(), |last| format!("last ran at {}", seconds(last.0)));
         let other = last.map(|last| last.1).filter(|id| *id != blocker.point.id);
         text.extend(id.or(other).map(|id| format!(" in {id}")));
-        let until = view.watched_until.filter(|time| *time + GRACE < view.report.duration);
+        let until = run.watched_until.filter(|time| *time + GRACE < run.report.duration);
         text.extend(until.map(|time| format!(" (watched until {})", seconds(time))));
         text
     }
 
     /// Finds the blockers of the `wanted` statements. A statement that still runs has none.
-    pub(super) fn blockers<'a>(self, view: &View<'a>, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
+    pub(super) fn blockers<'a>(self, run: &RecordedRun<'a>, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
         // A process that ended abruptly has not reported which statements ran, so every statement would wrongly seem
         // blocked.
-        if view.sight.replicas.iter().any(|replica| replica.last_runs.is_empty() && !replica.changes.is_empty()) {
+        if run.sight.replicas.iter().any(|replica| replica.last_runs.is_empty() && !replica.changes.is_empty()) {
             return Vec::new();
         }
-        Search { view, visited: HashSet::new() }.all(self, wanted)
+        Search { run, visited: HashSet::new() }.blockers_of_all(self, wanted)
     }
 }
 
+/// Whether a name such as `self.role` or `message.type` suggests a replica's role or a message's type.
 pub(super) fn is_role_or_type(path: &str) -> bool {
-    has_any(last_part(path), &["role", "state", "status", "type", "kind"])
+    contains_any(last_part(path), &["role", "state", "status", "type", "kind"])
 }
 
+/// One search for blockers. `visited` has the source file and the line of each statement that it has seen.
 struct Search<'v, 'a> {
-    view: &'v View<'a>,
+    run: &'v RecordedRun<'a>,
     visited: HashSet<(usize, u32)>,
 }
 
 impl<'a> Search<'_, 'a> {
-    fn all(&mut self, stall: Stall, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
-        wanted.iter().filter_map(|statement| self.one(stall, statement)).flatten().collect()
+    fn blockers_of_all(&mut self, stall: Stall, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
+        wanted.iter().filter_map(|statement| self.blockers_of(stall, statement)).flatten().collect()
     }
 
     /// Marks a statement as visited. `None` if it was visited before, or the search has reached its limit.
@@ -132,32 +136,32 @@ impl<'a> Search<'_, 'a> {
 
     /// The blockers of one statement. `None` if the statement still runs or was already visited, or if the recording
     /// does not show why it does not run.
-    fn one(&mut self, stall: Stall, wanted: &'a Statement) -> Option<Vec<Blocker<'a>>> {
-        let (view, code) = (self.view, &self.view.code);
-        self.visit(wanted).filter(|()| !stall.runs(view, wanted))?;
+    fn blockers_of(&mut self, stall: Stall, wanted: &'a Statement) -> Option<Vec<Blocker<'a>>> {
+        let (run, code) = (self.run, &self.run.code);
+        self.visit(wanted).filter(|()| !stall.runs(run, wanted))?;
         let earlier = code.body(wanted).filter(|statement| statement.line <= wanted.line && !statement.is_silent);
-        if !earlier.clone().any(|statement| stall.runs(view, statement)) {
+        if !earlier.clone().any(|statement| stall.runs(run, statement)) {
             return self.uncalled(stall, code.function(wanted)?, earlier.clone().next()?);
         }
-        let guard = code.guards(wanted).find(|guard| stall.runs(view, guard.0));
+        let guard = code.guards(wanted).find(|guard| stall.runs(run, guard.0));
         let block =
             earlier.clone().filter(|statement| statement.guard == guard.map(|(test, outcome)| (test.line, outcome)));
         // If no statement of the guarded block runs, the guard is the blocker. Otherwise the block is entered, and a
         // jump in a nested block must be leaving it early.
-        let (test, skipped) = match block.clone().rfind(|statement| stall.runs(view, statement)) {
+        let (test, skipped) = match block.clone().rfind(|statement| stall.runs(run, statement)) {
             None => (guard?.0, block.clone().next()?),
             Some(last) => {
                 let mut jumps = earlier.filter(|statement| statement.kind == Kind::Jump && statement.line > last.line);
-                (code.guards(jumps.rfind(|jump| stall.runs(view, jump))?).next()?.0, wanted)
+                (code.guards(jumps.rfind(|jump| stall.runs(run, jump))?).next()?.0, wanted)
             }
         };
         self.visit(test)?;
         // A replica may still be handling a message when the watched time ends, so allow a margin.
         let (time, id) =
-            stall.last_run(view, test).filter(|last| view.is_watched(last.0.saturating_sub(REACTION_TIME)))?;
+            stall.last_run(run, test).filter(|last| run.is_watched(last.0.saturating_sub(REACTION_TIME)))?;
         let probe =
-            view.replica(id).probes.iter().rfind(|probe| view.is_probe_of(probe, test) && view.is_watched(probe.time));
-        let point = probe.map_or_else(|| view.after(id, time), |probe| view.at_probe(id, probe));
+            run.replica(id).probes.iter().rfind(|probe| run.is_probe_of(probe, test) && run.is_watched(probe.time));
+        let point = probe.map_or_else(|| run.after(id, time), |probe| run.at_probe(id, probe));
         let decided = probe.and_then(|probe| probe.expressions.first());
         let values: Vec<&str> =
             decided.iter().flat_map(|expression| &expression.values).map(|named| named.1.trim_matches('\'')).collect();
@@ -168,7 +172,7 @@ impl<'a> Search<'_, 'a> {
             .map(|word| &*word.name);
         // Whether the recorded value equals the word that the condition tests for. If so, the word has arrived, and
         // another part of the condition must be blocking.
-        let has_tested_word = matches!(values[..], [one, other] if one == other)
+        let has_awaited_word = matches!(values[..], [one, other] if one == other)
             || matches!(values[..], [one] if words.clone().any(|word| word == last_part(one)));
         // A test for a message type or a role only waits for the statements that send or assign it, so the search
         // continues there. A test of any other variable is itself the blocker.
@@ -177,36 +181,39 @@ impl<'a> Search<'_, 'a> {
                 && words.clone().all(|word| word != last_part(&read.name))
                 && code.writers(&read.name).next().is_some()
         });
-        let is_awaited = |word: &str| !has_tested_word && !tests_variable && words.clone().any(|tested| tested == word);
+        let is_awaited =
+            |word: &str| !has_awaited_word && !tests_variable && words.clone().any(|tested| tested == word);
         let earlier = self.producers(stall, is_awaited);
-        // A condition that dispatches on the message type is not to blame if its branch has run before, or if no
-        // suitable message was ever sent. A condition that waits for the socket is not to blame if no message has
-        // arrived during the stall.
-        let has_run = |statement: &Statement| stall.anywhere().last_run(view, statement).is_some();
+        // Some conditions are not to blame, although they skip the statement:
+        // - A dispatch on the message type, if its branch has run before, or if no statement that sends that type has
+        //   ever run. The same holds for a test for `get` or `put`, if no replica has read a message from a replica.
+        // - A wait for the socket, if no message has arrived during the stall.
+        let has_run = |statement: &Statement| stall.anywhere().last_run(run, statement).is_some();
         let picks_requests = ["get", "put"].iter().all(|op| words.clone().any(|word| word == *op));
         let is_blameless = if picks_requests || code.dispatches(test, span) {
             let senders = code.producers(is_awaited);
             has_run(skipped)
                 || !senders.is_empty() && !senders.into_iter().any(has_run)
                 || words.clone().all(|word| ["get", "put"].contains(&word))
-                    && view.ids().flat_map(|id| &view.replica(id).reads).all(|read| view.sender(read).is_none())
+                    && run.ids().flat_map(|id| &run.replica(id).reads).all(|read| run.sender(read).is_none())
         } else {
-            code.waits(test) && view.replica(id).reads.last().is_none_or(|read| read.time < stall.since + GRACE)
+            code.waits(test) && run.replica(id).reads.last().is_none_or(|read| read.time < stall.since + GRACE)
         };
         Some(if earlier.is_empty() && !is_blameless { vec![Blocker { test, point, probe, skipped }] } else { earlier })
     }
 
-    /// The blockers of a function that is not called.
+    /// The blockers of a function that is not called. `function` is its `def`, and `first` is its first statement that
+    /// the tracer would report.
     fn uncalled(&mut self, stall: Stall, function: &'a Statement, first: &'a Statement) -> Option<Vec<Blocker<'a>>> {
-        let (view, name) = (self.view, &function.function);
+        let (run, name) = (self.run, &function.function);
         self.visit(function)?;
-        let mut callers: Vec<_> = view.code.callers(name).collect();
+        let mut callers: Vec<_> = run.code.callers(name).collect();
         if !callers.is_empty() {
-            return Some(self.all(stall, &callers));
+            return Some(self.blockers_of_all(stall, &callers));
         }
         // Nothing calls the function directly. It may be a handler that is looked up by message type, in a table or by
         // a name such as `handle_vote`. So continue at the statements that send that type.
-        let keys: Vec<&str> = view.code.keys_of(name).collect();
+        let keys: Vec<&str> = run.code.keys_of(name).collect();
         let plain = |text: &str| text.replace('_', "").to_lowercase();
         let is_type = |word: &str| {
             keys.contains(&word)
@@ -219,17 +226,17 @@ impl<'a> Search<'_, 'a> {
         if found.is_empty() {
             // The function may also be passed as a value, for example to a timer.
             callers.extend(
-                view.code
+                run.code
                     .statements()
                     .filter(|statement| statement.names(Role::Read).any(|path| last_part(path) == name)),
             );
-            callers.extend(view.code.callers(""));
-            found = self.all(stall, &callers);
+            callers.extend(run.code.callers(""));
+            found = self.blockers_of_all(stall, &callers);
         }
-        let waits = view.code.producers(is_type).iter().any(|producer| !stall.anywhere().runs(view, producer));
-        if found.is_empty() && !waits && stall.anywhere().last_run(view, first).is_none() {
-            let id = stall.id.or(view.ids().find(|id| view.is_up(*id, stall.since, stall.since + GRACE)))?;
-            let point = view.after(id, view.watched_until?);
+        let waits = run.code.producers(is_type).iter().any(|producer| !stall.anywhere().runs(run, producer));
+        if found.is_empty() && !waits && stall.anywhere().last_run(run, first).is_none() {
+            let id = stall.id.or(run.ids().find(|id| run.is_up(*id, stall.since, stall.since + GRACE)))?;
+            let point = run.after(id, run.watched_until?);
             found.push(Blocker { test: function, point, probe: None, skipped: first });
         }
         Some(found)
@@ -237,7 +244,11 @@ impl<'a> Search<'_, 'a> {
 
     /// The blockers of the statements that send or assign a word, if no replica runs any of them.
     fn producers(&mut self, stall: Stall, is_wanted: impl Fn(&str) -> bool) -> Vec<Blocker<'a>> {
-        let (all, stall) = (self.view.code.producers(is_wanted), stall.anywhere());
-        if all.iter().any(|producer| stall.runs(self.view, producer)) { Vec::new() } else { self.all(stall, &all) }
+        let (all, stall) = (self.run.code.producers(is_wanted), stall.anywhere());
+        if all.iter().any(|producer| stall.runs(self.run, producer)) {
+            Vec::new()
+        } else {
+            self.blockers_of_all(stall, &all)
+        }
     }
 }

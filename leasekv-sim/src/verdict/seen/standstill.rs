@@ -28,11 +28,11 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::puts::{Holdings, whereabouts};
+use super::puts::{Holdings, describe_holds};
+use super::recorded_run::{Header, Point, REACTION_TIME, RecordedRun, list_ids};
 use super::roles::number;
 use super::stalls::{Stall, is_role_or_type};
 use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
-use super::view::{Header, Point, REACTION_TIME, View, list};
 use super::{Notes, Watched, checks, exceptions, excerpts, locations, silence};
 use crate::protocol::message::Op;
 use crate::record::exchange::Request;
@@ -44,127 +44,126 @@ use crate::verdict::causes::{CauseKind, Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
 /// Events up to this long before a failure may explain it.
-const NEAR: Duration = Duration::from_secs(1);
+const FAILURE_MARGIN: Duration = Duration::from_secs(1);
 /// This many elections are taken as a sign that the cluster cannot keep a leader.
 const MANY_ELECTIONS: usize = 5;
 /// How many of a replica's latest reads are searched for a message or its reply.
 const MAX_READS_BACK: usize = 500;
 /// The greatest depth to which the callers of a statement are followed.
-const MAX_CALLS: usize = 3;
+const MAX_CALL_DEPTH: usize = 3;
 
 /// Adds the findings for `cause` to `notes`. A caught exception comes first if it may have caused the failure, and last
 /// otherwise.
-pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
+pub(super) fn explain(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
-    let caught = exceptions::caught(view, since.saturating_sub(NEAR));
-    let suspect = caught.iter().find(|exception| !exception.is_routine(view, watched, since + NEAR));
+    let caught = exceptions::caught(run, since.saturating_sub(FAILURE_MARGIN));
+    let suspect = caught.iter().find(|exception| !exception.seems_harmless(run, watched, since + FAILURE_MARGIN));
     if let Some(suspect) = suspect {
-        suspect.show(view, notes);
+        suspect.show(run, notes);
     }
-    explain_since(view, watched, cause, since, notes);
+    explain_since(run, watched, cause, since, notes);
     if let (None, Some(other)) = (suspect, caught.first()) {
-        other.mention(view, notes);
+        other.mention(run, notes);
     }
 }
 
 /// Looks for explanations 2 to 6 of the module's list. `since` is the time at which the failure began.
-fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
+fn explain_since(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
     let roles = &watched.roles;
-    let suspect = locations::replica_and_time(view, cause)
+    let suspect = locations::replica_and_time(run, cause)
         .map(|subject| subject.0)
         .filter(|_| cause.kind == CauseKind::Unanswered);
-    let is_silent = silence::explain(view, roles, suspect, notes).is_some();
+    let is_silent = silence::explain(run, roles, suspect, notes).is_some();
     let wants_round_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
-    let Some(until) = view.watched_until.filter(|time| *time > since) else {
+    let Some(until) = run.watched_until.filter(|time| *time > since) else {
         if wants_round_trip {
-            round_trip(view, None, &[], (since, view.known_until), notes);
+            report_round_trip(run, None, &[], (since, run.known_until), notes);
         }
         return;
     };
     // If a request was simply dropped, elections and replication are irrelevant.
-    if let Some(attempt) = ignored(view, watched, since) {
-        return explain_ignored(view, watched, attempt, notes);
+    if let Some(attempt) = find_ignored_request(run, watched, since) {
+        return explain_ignored(run, watched, attempt, notes);
     }
-    let request = cause
-        .evidence
-        .iter()
-        .filter(|item| !item.is_guess)
-        .find_map(|item| view.requests().get(item.request? as usize));
+    let request =
+        cause.evidence.iter().filter(|item| !item.is_guess).find_map(|item| run.requests().get(item.request? as usize));
     // Find the replica that was leader for longest since the failure began. It counts only if it led for over a quarter
-    // of that time, or for longer than `NEAR`.
+    // of that time, or for longer than `FAILURE_MARGIN`.
     let duration_of = |reign: &&super::roles::Reign| reign.until.min(until).saturating_sub(reign.start.time.max(since));
     let reign = roles
         .reigns
         .iter()
         .max_by_key(duration_of)
-        .filter(|reign| 4 * duration_of(reign) > until - since || duration_of(reign) > NEAR);
-    let term_increases = term_increases(view, watched, since.saturating_sub(NEAR));
-    let reigns = roles.reigns.iter().filter(|reign| reign.start.time + NEAR >= since).count();
+        .filter(|reign| 4 * duration_of(reign) > until - since || duration_of(reign) > FAILURE_MARGIN);
+    let term_increases = term_increases(run, watched, since.saturating_sub(FAILURE_MARGIN));
+    let reigns = roles.reigns.iter().filter(|reign| reign.start.time + FAILURE_MARGIN >= since).count();
     let has_unstable_leaders = term_increases.len() >= MANY_ELECTIONS && reigns >= MANY_ELECTIONS;
     if has_unstable_leaders {
-        elections(view, watched, &term_increases, notes);
+        report_election(run, watched, &term_increases, notes);
     }
-    notes.add_broken(
-        view,
-        reign.and_then(|reign| checks::votes(view, roles, reign)).filter(|_| {
+    // Report that this leader lacked votes only if several replicas are leaders at the end of the watched time.
+    notes.add_violation(
+        run,
+        reign.and_then(|reign| checks::votes(run, roles, reign)).filter(|_| {
             roles.reigns.iter().filter(|reign| !duration_of(reign).is_zero() && reign.until >= until).count() > 1
         }),
     );
     let leader = reign.map(|reign| reign.start.id);
-    // Report a lasting difference between logs only if it involves the leader. Without a leader, it is not what delays
-    // the requests.
+    // Report a lasting difference between logs only if it involves the leader. If there is no leader, differing logs
+    // are not the reason why the requests wait.
     let mut lasting = watched.differences.iter().filter(|difference| difference.until > until);
     let difference =
-        lasting.find(|difference| [Some(difference.sender), Some(difference.broken.point.id)].contains(&leader));
-    notes.add_broken(view, difference.map(|difference| difference.broken.clone()));
+        lasting.find(|difference| [Some(difference.sender), Some(difference.violation.point.id)].contains(&leader));
+    notes.add_violation(run, difference.map(|difference| difference.violation.clone()));
 
-    let stuck = waiting(view, request, leader, suspect, since);
-    let is_kept = stuck.and_then(|(id, request, read)| follow(view, watched, (id, request, read), notes)) == Some(true);
-    let lacks_answer = answers_only_gets(view);
+    let stuck = find_waiting_request(run, request, leader, suspect, since);
+    let is_kept =
+        stuck.and_then(|(id, request, read)| report_unanswered(run, watched, (id, request, read), notes)) == Some(true);
+    let lacks_answer = answers_only_gets(run);
     // The program has no code that acknowledges puts, so there is no line to show.
     if lacks_answer && leader.is_some() {
         return;
     }
-    let alike = view.requests().iter().filter(|other| stuck.is_none_or(|stuck| stuck.1.op == other.op));
+    let same_kind = run.requests().iter().filter(|other| stuck.is_none_or(|stuck| stuck.1.op == other.op));
     let last_ok =
-        alike.filter(|other| other.ok.is_some()).max_by_key(|other| other.ok).and_then(|other| view.ok_of(other));
+        same_kind.filter(|other| other.ok.is_some()).max_by_key(|other| other.ok).and_then(|other| run.ok_of(other));
     // If requests of the same kind are still being answered, nothing has stalled.
-    let last_answer = if is_kept { last_ok.map(|ok| ok.1.time) } else { view.report.observed.last_put };
-    let has_stalled = last_answer.is_none_or(|time| time <= since + NEAR);
+    let last_answer = if is_kept { last_ok.map(|ok| ok.1.time) } else { run.report.observed.last_put };
+    let has_stalled = last_answer.is_none_or(|time| time <= since + FAILURE_MARGIN);
     if has_stalled && !has_unstable_leaders {
         let last_lead =
-            roles.reigns.iter().rfind(|reign| reign.start.time < since).map(|reign| view.changers(reign.start));
+            roles.reigns.iter().rfind(|reign| reign.start.time < since).map(|reign| run.change_stack(reign.start));
         // If no request was ever answered and no replica has led, the stall begins at the start of the run.
         let since = last_answer.map(|time| time.max(since)).or(last_lead.map(|_| since)).unwrap_or_default();
         let needs_leader = leader.is_none() && (roles.role.is_some() || !is_kept);
         let stall = Stall { id: leader, since };
-        let leads = needs_leader.then(|| goal(view, stall, last_lead, &["leader", "l", "leading"]));
-        let answers = view
+        let leads = needs_leader.then(|| statements_for_goal(run, stall, last_lead, &["leader", "l", "leading"]));
+        let answers = run
             .requests()
             .first()
             .filter(|_| !lacks_answer)
-            .map(|_| goal(view, stall, last_ok.map(|ok| view.code.makers(ok.1)), &["ok"]));
-        leads.iter().chain(&answers).find_map(|wanted| stalled(view, wanted, stall, notes));
+            .map(|_| statements_for_goal(run, stall, last_ok.map(|ok| run.code.creating_stack(ok.1)), &["ok"]));
+        leads.iter().chain(&answers).find_map(|wanted| report_blocker(run, wanted, stall, notes));
     }
     if let Some((id, _, read)) = stuck.filter(|_| is_kept && notes.found.iter().all(|found| found.1.excerpt.is_none()))
     {
-        add_handling(view, id, read, false, notes);
+        add_handling(run, id, read, false, notes);
     }
     if has_stalled && wants_round_trip {
         let lacks = |id: &Id| {
             let put = stuck.map(|stuck| stuck.1).filter(|request| request.value.is_some()).zip(watched.puts.log);
-            put.is_some_and(|(put, log)| !watched.puts.has(view, view.after(*id, until), log, put))
+            put.is_some_and(|(put, log)| !watched.puts.has(run, run.after(*id, until), log, put))
         };
-        round_trip(view, leader, &view.ids().filter(lacks).collect::<Vec<_>>(), (since, until), notes);
+        report_round_trip(run, leader, &run.ids().filter(lacks).collect::<Vec<_>>(), (since, until), notes);
     }
     if !has_unstable_leaders && reign.is_none() && term_increases.len() >= MANY_ELECTIONS {
-        elections(view, watched, &term_increases, notes);
+        report_election(run, watched, &term_increases, notes);
     }
 }
 
 /// Reports the line at which a replica dropped a request, and why.
 fn explain_ignored(
-    view: &View<'_>,
+    run: &RecordedRun<'_>,
     watched: &Watched<'_>,
     (id, request, read): (Id, &Request, &Read),
     notes: &mut Notes,
@@ -172,45 +171,47 @@ fn explain_ignored(
     let (time, op) = (seconds(read.time), request.op.name());
     // If a variable changed, the replica may have stored the request in a form that is not recorded, such as a closure.
     // So do not claim that it ignored the request.
-    let what = match changed(view, view.after_read(id, read), step(view, id, read).1, &[]) {
+    let what = match changed(run, run.after_read(id, read), step(run, id, read).1, &[]) {
         Some(_) => "never answered that message",
         None => "ignored it: it neither kept nor answered that message",
     };
     let text = format!("at {time}, {id} read {op} #{}, and {what}", request.number);
-    match step(view, id, read) {
-        ([], _) => add_reaction(view, id, read, (&text, true), notes),
+    match step(run, id, read) {
+        ([], _) => add_reaction(run, id, read, (&text, true), notes),
         // The replica sent something, but not about this request. So show the branch that matched the request's type
         // instead.
         (_, end) => {
-            let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
-                let test = view.location_of(probe).and_then(|location| view.code.statement(location));
+            let branch = run.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
+                let test = run.location_of(probe).and_then(|location| run.code.statement(location));
                 test.zip(probe.expressions.first())
                     .is_some_and(|(test, part)| part.outcome == Some(true) && test.part(Role::Word, op).is_some())
             });
-            notes.add_shown(
-                view.after_read(id, read),
+            notes.add_with_excerpt(
+                run.after_read(id, read),
                 text,
-                branch.and_then(|probe| excerpts::probed(view, id, probe)),
+                branch.and_then(|probe| excerpts::probed(run, id, probe)),
             );
         }
     }
-    notes.values(view, view.after_read(id, read), &watched.roles.variables(view, id));
+    notes.add_values(run, run.after_read(id, read), &watched.roles.variables(run, id));
     notes.settled.extend([Claim::NeedlessElections, Claim::ImpatientCandidates]);
-    notes.settled.extend(watched.roles.reign_at(view.after_read(id, read)).map(|_| Claim::FollowerIgnoresClients));
+    notes.settled.extend(watched.roles.reign_at(run.after_read(id, read)).map(|_| Claim::FollowerIgnoresClients));
     let stall = Stall { id: Some(id), since: Duration::ZERO };
-    let blockers = stall.blockers(view, &goal(view, stall, None, &["ok"]));
-    let drops = |test: &Statement| test.kind == Kind::Function || view.code.dispatches(test, test.span());
+    let blockers = stall.blockers(run, &statements_for_goal(run, stall, None, &["ok"]));
+    // Whether a blocker means that this type of request has no handler: it is a function that nothing calls, or a
+    // dispatch on the message type.
+    let lacks_handler = |test: &Statement| test.kind == Kind::Function || run.code.dispatches(test, test.span());
     // The condition that drops the request may wait for a variable that never changes, such as the commit index. So
     // also report what keeps the assignments of that variable from running.
-    let guard = last_test(view, view.after_read(id, read), step(view, id, read).1);
-    let guard = guard.and_then(|(_, location)| view.code.statement(location)).filter(|test| !drops(test));
+    let guard = last_test(run, run.after_read(id, read), step(run, id, read).1);
+    let guard = guard.and_then(|(_, location)| run.code.statement(location)).filter(|test| !lacks_handler(test));
     let tested = guard.iter().flat_map(|test| test.names(Role::Read)).filter(|name| !is_role_or_type(name));
-    let awaited: Vec<_> = tested.flat_map(|name| view.code.writers(name)).collect();
+    let awaited: Vec<_> = tested.flat_map(|name| run.code.writers(name)).collect();
     let skipped: Vec<_> = (blockers.iter())
-        .filter(|blocker| drops(blocker.test) || awaited.iter().any(|writer| writer.is(blocker.skipped)))
+        .filter(|blocker| lacks_handler(blocker.test) || awaited.iter().any(|writer| writer.is(blocker.skipped)))
         .map(|blocker| blocker.skipped)
         .collect();
-    stalled(view, &skipped, stall, notes);
+    report_blocker(run, &skipped, stall, notes);
 }
 
 /// The statements that must run to reach a goal, such as becoming leader or sending `ok`.
@@ -218,55 +219,63 @@ fn explain_ignored(
 /// If the goal was reached before, `last` is the call stack that reached it. The result is then the innermost statement
 /// of that stack that no longer runs. Otherwise the result is all statements that send or assign a string or a constant
 /// named like one of `words`.
-fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[SourceLocation]>, words: &[&str]) -> Vec<&'a Statement> {
+fn statements_for_goal<'a>(
+    run: &RecordedRun<'a>,
+    stall: Stall,
+    last: Option<&[SourceLocation]>,
+    words: &[&str],
+) -> Vec<&'a Statement> {
     let is_goal = |word: &str| words.iter().any(|wanted_word| has_part(word, wanted_word));
     let statements = |locations: &[SourceLocation]| {
         locations
             .iter()
-            .filter_map(|location| view.code.statement(location))
-            .find(|statement| !stall.runs(view, statement))
+            .filter_map(|location| run.code.statement(location))
+            .find(|statement| !stall.runs(run, statement))
             .into_iter()
             .collect()
     };
-    last.map_or_else(|| view.code.producers(is_goal), statements)
+    last.map_or_else(|| run.code.producers(is_goal), statements)
 }
 
 /// Whether the program can send `ok` only for gets, and has received only puts. The clients send no get until a put is
 /// acknowledged, so the code for gets cannot have run, and must not be blamed.
-fn answers_only_gets(view: &View<'_>) -> bool {
-    let answers = view.code.producers(|word| has_part(word, "ok"));
-    view.requests().iter().all(|request| request.op == Op::Put)
+fn answers_only_gets(run: &RecordedRun<'_>) -> bool {
+    let answers = run.code.producers(|word| has_part(word, "ok"));
+    run.requests().iter().all(|request| request.op == Op::Put)
         && !answers.is_empty()
-        && answers.iter().all(|answer| serves_gets(view, answer, 0))
+        && answers.iter().all(|answer| serves_gets(run, answer, 0))
 }
 
+/// Whether `part` is one of the words of a name such as `handle_get`, ignoring case.
 fn has_part(name: &str, part: &str) -> bool {
     name.split('_').any(|word| word.eq_ignore_ascii_case(part))
 }
 
 /// Whether a statement runs only for gets, judging by the name of its function, its conditions, or its callers.
-fn serves_gets(view: &View<'_>, statement: &Statement, depth: usize) -> bool {
-    let is_guarded = view.code.guards(statement).enumerate().any(|(at, (test, outcome))| {
+fn serves_gets(run: &RecordedRun<'_>, statement: &Statement, depth: usize) -> bool {
+    let is_guarded = run.code.guards(statement).enumerate().any(|(at, (test, outcome))| {
         let [get, put] = ["get", "put"].map(|op| test.names(Role::Word).any(|word| has_part(word, op)));
-        let matches = outcome != view.code.line(test.source, test.line).contains("!=");
+        let matches = outcome != run.code.line(test.source, test.line).contains("!=");
         // The `else` of a test for puts counts as the branch for gets only if that test is the innermost condition.
         // Further tests inside the `else` may select messages from replicas.
         get != put && if matches { get } else { put && at == 0 }
     });
-    let mut callers = view.code.callers(&statement.function).peekable();
+    let mut callers = run.code.callers(&statement.function).peekable();
     // A function such as `get_response` may build every answer, so ignore its name and judge by its callers.
     let is_getter = statement.function.trim_start_matches('_').starts_with("get_") && callers.peek().is_some();
     is_guarded
         || !is_getter && has_part(&statement.function, "get") && !has_part(&statement.function, "put")
-        || depth < MAX_CALLS && callers.peek().is_some() && callers.all(|caller| serves_gets(view, caller, depth + 1))
+        || depth < MAX_CALL_DEPTH
+            && callers.peek().is_some()
+            && callers.all(|caller| serves_gets(run, caller, depth + 1))
 }
 
 /// Reports the condition that keeps the `wanted` statements from running.
-fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall, notes: &mut Notes) -> Option<()> {
-    let (blocker, excerpt) = excerpts::stalled(view, wanted, stall)?;
-    let mut text = format!("{} {}", view.code.location(&blocker.skipped.location()), stall.remark(view, &blocker));
+fn report_blocker<'a>(run: &RecordedRun<'a>, wanted: &[&'a Statement], stall: Stall, notes: &mut Notes) -> Option<()> {
+    let (blocker, excerpt) = excerpts::stalled(run, wanted, stall)?;
+    let mut text = format!("{} {}", run.code.location(&blocker.skipped.location()), stall.remark(run, &blocker));
     if blocker.probe.is_some() {
-        let test = tested(view, &blocker.test.location(), blocker.probe);
+        let test = tested(run, &blocker.test.location(), blocker.probe);
         text += &format!(", though {} {test} at {}", blocker.point.id, seconds(blocker.point.time));
     }
     notes.add_captioned(blocker.point, text, Some(excerpt));
@@ -275,16 +284,16 @@ fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall, notes: &
 
 /// The unanswered client messages from `since` on that were sent to a replica in the watched time, and early enough to
 /// be answered before the run ended.
-fn unanswered<'a>(view: &View<'a>, since: Duration) -> impl DoubleEndedIterator<Item = &'a Unanswered> + Clone {
-    let open = view
+fn unanswered<'a>(run: &RecordedRun<'a>, since: Duration) -> impl DoubleEndedIterator<Item = &'a Unanswered> + Clone {
+    let open = run
         .report
         .observed
         .unanswered
         .iter()
         .filter(move |attempt| attempt.fate == Fate::UnderWay && attempt.time >= since);
-    let open = open.filter(|attempt| attempt.time + NEAR / 2 < view.report.duration);
+    let open = open.filter(|attempt| attempt.time + FAILURE_MARGIN / 2 < run.report.duration);
     open.filter(|attempt| {
-        view.is_watched(attempt.time + REACTION_TIME) && attempt.to.is_some_and(|id| view.is_replica(id))
+        run.is_watched(attempt.time + REACTION_TIME) && attempt.to.is_some_and(|id| run.is_replica(id))
     })
 }
 
@@ -294,22 +303,26 @@ fn unanswered<'a>(view: &View<'a>, since: Duration) -> impl DoubleEndedIterator<
 ///
 /// If there were many leaders and no replica ever answered a client, the replica that read the request need not have
 /// been leader at that time.
-fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Option<(Id, &'a Request, &'a Read)> {
-    let leads = |id: Id, time: Duration| watched.roles.reign_at(view.after(id, time)).is_some();
+fn find_ignored_request<'a>(
+    run: &RecordedRun<'a>,
+    watched: &Watched<'_>,
+    since: Duration,
+) -> Option<(Id, &'a Request, &'a Read)> {
+    let leads = |id: Id, time: Duration| watched.roles.reign_at(run.after(id, time)).is_some();
     let has_no_answers = watched.roles.reigns.len() >= MANY_ELECTIONS
-        && view.report.observed.replicas.iter().all(|replica| replica.answers == 0);
-    let mut open = unanswered(view, since);
+        && run.report.observed.replicas.iter().all(|replica| replica.answers == 0);
+    let mut open = unanswered(run, since);
     let at_leader = open.clone().rfind(|attempt| attempt.to.is_some_and(|id| leads(id, attempt.time)));
     let attempt = at_leader.or(open.next_back())?;
-    let (id, mid, request) = (attempt.to?, attempt.mid.as_str(), view.requests().get(attempt.request as usize)?);
-    let (replica, end) = (view.replica(id), view.after(id, view.watched_until?));
+    let (id, mid, request) = (attempt.to?, attempt.mid.as_str(), run.requests().get(attempt.request as usize)?);
+    let (replica, end) = (run.replica(id), run.after(id, run.watched_until?));
     let read =
-        replica.reads.iter().find(|read| read.text.contains(mid) && view.is_watched(read.time + REACTION_TIME))?;
+        replica.reads.iter().find(|read| read.text.contains(mid) && run.is_watched(read.time + REACTION_TIME))?;
     let has_trace = |text: &str| {
         replica.sends.iter().any(|sent| sent.text.contains(text))
-            || !Holdings::new(view, id, &HashSet::from([text])).kept(view, end, text).is_empty()
+            || !Holdings::new(run, id, &HashSet::from([text])).kept(run, end, text).is_empty()
     };
-    let is_served = view.requests().iter().any(|other| other.op == request.op && other.ok.is_some());
+    let is_served = run.requests().iter().any(|other| other.op == request.op && other.ok.is_some());
     (!is_served
         && (has_no_answers || leads(id, read.time))
         && !has_trace(mid)
@@ -317,17 +330,19 @@ fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Optio
     .then_some((id, request, read))
 }
 
-/// Finds a request that was never answered, with the replica that read it and the record of that read. The request must
-/// have gone to `suspect` if that is set. Otherwise there must be a `leader`, and a request to that leader is
-/// preferred. `named` is the request that the cause names, if any: the leader's request should be of the same kind.
-fn waiting<'a>(
-    view: &View<'a>,
+/// Finds a request that was never answered. Returns it with the replica that read it and the record of that read.
+///
+/// If `suspect` is set, the request must have gone to that replica. Otherwise there must be a `leader`, and a request
+/// to that leader is preferred, provided that it is of the same kind (get or put) as `named`. `named` is the request
+/// that the cause names, if any.
+fn find_waiting_request<'a>(
+    run: &RecordedRun<'a>,
     named: Option<&'a Request>,
     leader: Option<Id>,
     suspect: Option<Id>,
     since: Duration,
 ) -> Option<(Id, &'a Request, &'a Read)> {
-    let open = unanswered(view, since);
+    let open = unanswered(run, since);
     let at = |id: Option<Id>| open.clone().filter(move |attempt| attempt.to == id);
     let attempt = match suspect {
         Some(_) => at(suspect).next(),
@@ -336,73 +351,73 @@ fn waiting<'a>(
             .or(open.clone().find(|_| leader.is_some())),
     }?;
     let id = attempt.to?;
-    let read_of = |mid: &str| view.replica(id).reads.iter().find(|read| read.text.contains(mid));
-    // If no variable holds the request, use the last request of that kind instead. The recording has only the last time
-    // at which each line ran, so it shows the handling of the last request alone.
+    let read_of = |mid: &str| run.replica(id).reads.iter().find(|read| read.text.contains(mid));
+    // If no variable holds the request, use the last request of the same kind instead. The recording keeps only the
+    // last time at which each line ran, so it shows only how the last request was handled.
     let is_kept = {
-        let (mid, end) = (attempt.mid.as_str(), view.after(id, view.watched_until?));
-        !Holdings::new(view, id, &HashSet::from([mid])).kept(view, end, mid).is_empty()
+        let (mid, end) = (attempt.mid.as_str(), run.after(id, run.watched_until?));
+        !Holdings::new(run, id, &HashSet::from([mid])).kept(run, end, mid).is_empty()
     };
     let attempt = if is_kept { attempt } else { at(Some(id)).rfind(|other| other.op == attempt.op)? };
-    Some((id, view.requests().get(attempt.request as usize)?, read_of(attempt.mid.as_str())?))
+    Some((id, run.requests().get(attempt.request as usize)?, read_of(attempt.mid.as_str())?))
 }
 
 /// Reports what happened to an unanswered request: the answer that never arrived, the variables that stored the
 /// request, or else the replica's reaction to it. Returns `Some(true)` if the finding names variables that stored the
 /// request.
-fn follow(
-    view: &View<'_>,
+fn report_unanswered(
+    run: &RecordedRun<'_>,
     watched: &Watched<'_>,
     (id, request, read): (Id, &Request, &Read),
     notes: &mut Notes,
 ) -> Option<bool> {
-    let end = view.after(id, view.watched_until?);
+    let end = run.after(id, run.watched_until?);
     let mid = Header::of(&read.text).mid;
-    let mut holds = Holdings::new(view, id, &HashSet::from([mid.as_str()])).since_arrival(view, end, &mid);
-    if let Some(value) = request.value.as_ref().filter(|_| view.is_unique(request)) {
-        let mut more = watched.puts.of(id).kept(view, end, value);
+    let mut holds = Holdings::new(run, id, &HashSet::from([mid.as_str()])).since_arrival(run, end, &mid);
+    if let Some(value) = request.value.as_ref().filter(|_| run.is_unique(request)) {
+        let mut more = watched.puts.of(id).kept(run, end, value);
         more.retain(|hold| {
-            holds.iter().all(|known| known.variable != hold.variable) && view.change(id, hold.gained).time >= read.time
+            holds.iter().all(|known| known.variable != hold.variable) && run.change(id, hold.gained).time >= read.time
         });
         holds.extend(more);
     }
-    let point = view.after_read(id, read);
+    let point = run.after_read(id, read);
     let mut what = format!("at {}, {id} read {} #{}", seconds(read.time), request.op.name(), request.number);
     // An answer may have been lost, or sent to the wrong receiver.
     let is_answer = |sent: &Sent| ["ok", "fail", "redirect"].contains(&Header::of(&sent.text).kind.as_str());
-    match view.replica(id).sends.iter().find(|sent| sent.text.contains(&mid) && is_answer(sent)) {
+    match run.replica(id).sends.iter().find(|sent| sent.text.contains(&mid) && is_answer(sent)) {
         None => what += ", and never answered that message",
         Some(sent) => {
             let to = sent.header.as_ref().map_or_else(String::new, |header| format!(" to {}", header.0));
-            let text = format!("{what}, and sent {} with its MID{to}{}", kind(&sent.text), view.code.sent_at(sent));
-            notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
+            let text = format!("{what}, and sent {} with its MID{to}{}", kind(&sent.text), run.code.sent_at(sent));
+            notes.add_explained(run, run.before_send(id, sent), text, run.code.creating_stack(sent));
             notes.settled.extend([Claim::CommitUnanswered, Claim::FollowerIgnoresClients]);
             return Some(false);
         }
     }
     if holds.is_empty() {
-        add_reaction(view, id, read, (&what, true), notes);
+        add_reaction(run, id, read, (&what, true), notes);
     } else {
         let logged = watched.puts.log.filter(|_| request.value.is_some()).and_then(|log| {
-            let living = view.ids().filter(|replica| view.is_up(*replica, end.time, end.time));
+            let living = run.ids().filter(|replica| run.is_up(*replica, end.time, end.time));
             let holders =
-                list(living.filter(|replica| watched.puts.has(view, view.after(*replica, end.time), log, request)));
+                list_ids(living.filter(|replica| watched.puts.has(run, run.after(*replica, end.time), log, request)));
             (!holders.is_empty()).then(|| format!(". At {}, `{log}` had its value in {holders}", seconds(end.time)))
         });
-        let kept = logged.unwrap_or_else(|| format!(": {}", whereabouts(view, end, &holds).join("; ")));
+        let kept = logged.unwrap_or_else(|| format!(": {}", describe_holds(run, end, &holds).join("; ")));
         notes.add(point, what + &kept);
     }
     if watched.roles.reign_at(point).is_some() {
         notes.settled.push(Claim::FollowerIgnoresClients);
     }
     // Show the replica's role and term, unless it stored the request and stayed leader.
-    let role = watched.roles.variables(view, id);
+    let role = watched.roles.variables(run, id);
     match watched.roles.reign_at(point) {
-        None => notes.values(view, point, &role),
-        Some(reign) if reign.until < end.time && view.is_up(id, read.time, end.time) => {
-            notes.values(view, view.after(id, reign.until), &role);
+        None => notes.add_values(run, point, &role),
+        Some(reign) if reign.until < end.time && run.is_up(id, read.time, end.time) => {
+            notes.add_values(run, run.after(id, reign.until), &role);
         }
-        Some(_) if holds.is_empty() => notes.values(view, point, &role),
+        Some(_) if holds.is_empty() => notes.add_values(run, point, &role),
         Some(_) => {}
     }
     Some(!holds.is_empty())
@@ -410,17 +425,17 @@ fn follow(
 
 /// The changes from `since` on that raised a replica's term above every term that any replica had before, each with the
 /// new term.
-fn term_increases(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point, i64)> {
+fn term_increases(run: &RecordedRun<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point, i64)> {
     let mut changes: Vec<(Point, i64)> = Vec::new();
-    for id in view.ids() {
+    for id in run.ids() {
         for &at in watched
             .roles
             .term
-            .and_then(|name| view.variable(id, name))
-            .map_or(&[][..], |variable| view.history(id, variable))
+            .and_then(|name| run.variable(id, name))
+            .map_or(&[][..], |variable| run.history(id, variable))
         {
-            if let Edit::Set(value) = &view.change(id, at).edit {
-                changes.extend(number(value).map(|term| (view.before_change(id, at), term)));
+            if let Edit::Set(value) = &run.change(id, at).edit {
+                changes.extend(number(value).map(|term| (run.before_change(id, at), term)));
             }
         }
     }
@@ -429,7 +444,7 @@ fn term_increases(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Ve
     changes.retain(|&(point, term)| {
         let is_new = term > highest;
         highest = term.max(highest);
-        is_new && point.time >= since && view.is_watched(point.time)
+        is_new && point.time >= since && run.is_watched(point.time)
     });
     changes
 }
@@ -437,9 +452,14 @@ fn term_increases(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Ve
 /// Reports one of many elections, as an example. If some elections began while there was a leader, the example is the
 /// last of those, together with the last message that the candidate had from that leader. Otherwise the example is the
 /// last election.
-fn elections(view: &View<'_>, watched: &Watched<'_>, term_increases: &[(Point, i64)], notes: &mut Notes) -> Option<()> {
+fn report_election(
+    run: &RecordedRun<'_>,
+    watched: &Watched<'_>,
+    term_increases: &[(Point, i64)],
+    notes: &mut Notes,
+) -> Option<()> {
     let (name, reigns) = (watched.roles.term?, &watched.roles.reigns);
-    let against = term_increases.iter().rev().find_map(|&(point, _)| {
+    let during_reign = term_increases.iter().rev().find_map(|&(point, _)| {
         Some((
             point,
             reigns.iter().rfind(|reign| {
@@ -448,56 +468,56 @@ fn elections(view: &View<'_>, watched: &Watched<'_>, term_increases: &[(Point, i
         ))
     });
     let (&(first, low), &(last, high)) = (term_increases.first()?, term_increases.last()?);
-    let point = against.map_or(last, |against| against.0);
-    let stack = view.change(point.id, point.changes).stack;
+    let point = during_reign.map_or(last, |during_reign| during_reign.0);
+    let stack = run.change(point.id, point.changes).stack;
     let text = format!(
         "from {} to {}, the highest `{name}` rose from {low} to {high}. {} raised it at {}{}",
         seconds(first.time),
         seconds(last.time),
         point.id,
         seconds(point.time),
-        view.code.at(stack),
+        run.code.at(stack),
     );
-    notes.add_tested(view, point, text, view.changers(point));
-    let leader = against?.1.start.id;
-    let mut reads = view.reads_before(point).iter().rev().take(MAX_READS_BACK);
-    let heard = reads.find(|read| view.sender(read) == Some(leader))?;
-    let start = format!("its last message from {leader} before that: {}", reading(view, point.id, heard, true));
-    add_reaction(view, point.id, heard, (&start, true), notes);
+    notes.add_explained(run, point, text, run.change_stack(point));
+    let leader = during_reign?.1.start.id;
+    let mut reads = run.reads_before(point).iter().rev().take(MAX_READS_BACK);
+    let heard = reads.find(|read| run.sender(read) == Some(leader))?;
+    let start = format!("its last message from {leader} before that: {}", reading(run, point.id, heard, true));
+    add_reaction(run, point.id, heard, (&start, true), notes);
     Some(())
 }
 
-/// Reports, as background, the last message between replicas that got a reply, and how that reply was handled. It
-/// prefers a message from `leader`, and then an exchange with a replica in `behind`, which lists those whose logs lack
-/// the unanswered put.
-fn round_trip(
-    view: &View<'_>,
+/// Reports, as background, the last message between replicas that got a reply, and how that reply was handled. A
+/// message from `leader` is preferred, and after that an exchange with one of the replicas in `behind`. These are the
+/// replicas whose logs lack the unanswered put.
+fn report_round_trip(
+    run: &RecordedRun<'_>,
     leader: Option<Id>,
     behind: &[Id],
     (since, until): (Duration, Duration),
     notes: &mut Notes,
 ) -> Option<()> {
     let until = until.saturating_sub(REACTION_TIME);
-    let reads = view.ids().flat_map(|id| {
-        let recent = view.reads_before(view.after(id, until)).iter().rev().take(MAX_READS_BACK);
+    let reads = run.ids().flat_map(|id| {
+        let recent = run.reads_before(run.after(id, until)).iter().rev().take(MAX_READS_BACK);
         let mut recent = recent
             .take_while(move |read| read.time >= since)
-            .filter_map(move |read| Some((id, read, view.sender(read)?)));
+            .filter_map(move |read| Some((id, read, run.sender(read)?)));
         let last = recent.next();
         last.into_iter().chain(recent.find(|candidate| behind.contains(&candidate.2)))
     });
     let trips = reads.map(|(id, read, sender)| {
-        let trigger = view.send_of(read).and_then(|(_, sent)| view.trigger(view.before_send(sender, sent)));
-        (id, read, sender, trigger.filter(|read| view.sender(read) == Some(id)))
+        let trigger = run.send_of(read).and_then(|(_, sent)| run.triggering_read(run.before_send(sender, sent)));
+        (id, read, sender, trigger.filter(|read| run.sender(read) == Some(id)))
     });
     let (id, read, sender, asked) = trips.max_by_key(|&(id, read, sender, asked)| {
         (asked.is_some(), Some(id) == leader, behind.contains(&sender) || behind.contains(&id), read.time)
     })?;
     let known = notes.found.len();
     if let Some(asked) = asked {
-        add_handling(view, sender, asked, true, notes);
+        add_handling(run, sender, asked, true, notes);
     }
-    add_handling(view, id, read, asked.is_none(), notes);
+    add_handling(run, id, read, asked.is_none(), notes);
     notes.mark_as_background(known);
     Some(())
 }

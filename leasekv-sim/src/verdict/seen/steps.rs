@@ -13,7 +13,7 @@
 use std::collections::HashSet;
 
 use super::code::last_part;
-use super::view::{Header, Point, REACTION_TIME, View};
+use super::recorded_run::{Header, Point, REACTION_TIME, RecordedRun};
 use super::{Notes, excerpts};
 use crate::record::sight::{Change, Probe, Read, Scope, Sent, SourceLocation};
 use crate::record::syntax::{Kind, Role};
@@ -47,47 +47,44 @@ pub(super) fn message(text: &str) -> String {
 }
 
 /// Describes a received message, with its sender and the line that sent it.
-pub(super) fn arrival(view: &View<'_>, read: &Read) -> String {
-    match view.send_of(read) {
-        Some((id, sent)) => format!("{}, which {id} sent{}", message(&read.text), view.code.briefly_sent_at(sent)),
+pub(super) fn arrival(run: &RecordedRun<'_>, read: &Read) -> String {
+    match run.send_of(read) {
+        Some((id, sent)) => format!("{}, which {id} sent{}", message(&read.text), run.code.briefly_sent_at(sent)),
         None => kind(&read.text),
     }
 }
 
 /// Returns the messages that a replica sent in the step after `read`, and the point at which that step ends.
-pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
-    let start = view.after_read(id, read);
-    let next = view
-        .replica(id)
-        .reads
-        .get(view.reads_before(start).len())
-        .filter(|next| next.time <= read.time + REACTION_TIME);
+pub(super) fn step<'a>(run: &RecordedRun<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
+    let start = run.after_read(id, read);
+    let next =
+        run.replica(id).reads.get(run.reads_before(start).len()).filter(|next| next.time <= read.time + REACTION_TIME);
     let end = match next {
-        Some(next) => Point { order: next.order, ..view.after_read(id, next) },
-        None => view.after(id, read.time + REACTION_TIME),
+        Some(next) => Point { order: next.order, ..run.after_read(id, next) },
+        None => run.after(id, read.time + REACTION_TIME),
     };
-    (view.sends_before(end).get(view.sends_before(start).len()..).unwrap_or_default(), end)
+    (run.sends_before(end).get(run.sends_before(start).len()..).unwrap_or_default(), end)
 }
 
 /// Lists the variables that changed from `start` to `end`, such as "changed `self.term` (line 12 in `f`)". `None` if
 /// there are none, or that time was not watched. If the program put the messages `sends` into a queue, that queue is
 /// not listed.
-pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
-    let (id, replica) = (start.id, view.replica(start.id));
-    let changes = replica.changes.get(start.changes..end.changes).filter(|_| view.is_watched(end.time))?;
+pub(super) fn changed(run: &RecordedRun<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
+    let (id, replica) = (start.id, run.replica(start.id));
+    let changes = replica.changes.get(start.changes..end.changes).filter(|_| run.is_watched(end.time))?;
     let is_local = |change: &Change| replica.variables[change.variable].scope == Scope::Local;
     // Local variables are usually temporaries, so omit them. The exception is a program that changes no other variables
     // after its start, because it must keep its state in the locals of its main loop.
     let has_others = replica.changes.iter().any(|change| change.order > 1 && !is_local(change));
     let mut known = HashSet::new();
     let relevant =
-        changes.iter().filter(|change| !(view.holds_messages(id, change.variable) || has_others && is_local(change)));
+        changes.iter().filter(|change| !(run.holds_messages(id, change.variable) || has_others && is_local(change)));
     let is_queue = |change: &Change| change.stack.is_some() && sends.iter().any(|sent| sent.queued == change.stack);
     let mut names: Vec<String> = relevant
         .filter(|change| known.insert(change.variable) && !is_queue(change))
         .map(|change| {
-            let line = view.line_of(change).strip_prefix(", ").map_or_else(String::new, |line| format!(" ({line})"));
-            format!("`{}`{line}", view.name(id, change.variable))
+            let line = run.line_of(change).strip_prefix(", ").map_or_else(String::new, |line| format!(" ({line})"));
+            format!("`{}`{line}", run.name(id, change.variable))
         })
         .collect();
     if names.len() > MAX_CHANGED {
@@ -98,8 +95,8 @@ pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent])
 }
 
 /// Describes the test of a condition, such as "found `if granted` false".
-pub(super) fn tested(view: &View<'_>, location: &SourceLocation, probe: Option<&Probe>) -> String {
-    let condition = view.code.quote(location).unwrap_or_else(|| "a condition".to_owned());
+pub(super) fn tested(run: &RecordedRun<'_>, location: &SourceLocation, probe: Option<&Probe>) -> String {
+    let condition = run.code.quote(location).unwrap_or_else(|| "a condition".to_owned());
     match probe.and_then(|probe| probe.expressions.first()?.outcome) {
         Some(outcome) => format!("found {condition} {outcome}"),
         None => format!("reached {condition}"),
@@ -109,49 +106,58 @@ pub(super) fn tested(view: &View<'_>, location: &SourceLocation, probe: Option<&
 /// The last condition that was tested from `start` to `end`. Conditions in a main loop or dispatcher say little about a
 /// particular message. Such a condition is chosen only as a last resort, and only if it was true and read a field of
 /// the message.
-pub(super) fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a SourceLocation)> {
-    let probes = view.probes_before(end).take_while(|probe| probe.order >= start.order);
+pub(super) fn last_test<'a>(
+    run: &RecordedRun<'a>,
+    start: Point,
+    end: Point,
+) -> Option<(&'a Probe, &'a SourceLocation)> {
+    let probes = run.probes_before(end).take_while(|probe| probe.order >= start.order);
     let tests = probes
         .filter(|probe| !probe.is_raised && probe.time >= start.time)
-        .filter_map(|probe| Some((probe, view.location_of(probe)?)));
-    let tests = tests
-        .filter_map(|probed| Some((probed, view.code.statement(probed.1).filter(|test| test.kind == Kind::Test)?)));
-    let message = &view.reads_before(start).last()?.text;
+        .filter_map(|probe| Some((probe, run.location_of(probe)?)));
+    let tests =
+        tests.filter_map(|probed| Some((probed, run.code.statement(probed.1).filter(|test| test.kind == Kind::Test)?)));
+    let message = &run.reads_before(start).last()?.text;
     let holds = |probe: &Probe| probe.expressions.first().is_some_and(|expression| expression.outcome == Some(true));
     let is_field = |path: &str| !path.starts_with("self.") && message.contains(&format!("\"{}\"", last_part(path)));
-    let tests = tests.filter(|(probed, test)| {
-        !view.code.is_hub(probed.1) || holds(probed.0) && test.names(Role::Read).any(is_field)
-    });
-    tests.map(|probed| probed.0).min_by_key(|probed| view.code.is_hub(probed.1))
+    let tests = tests
+        .filter(|(probed, test)| !run.code.is_hub(probed.1) || holds(probed.0) && test.names(Role::Read).any(is_field));
+    tests.map(|probed| probed.0).min_by_key(|probed| run.code.is_hub(probed.1))
 }
 
 /// Adds a finding that begins with the text `start`, which describes `read`, and continues with what the replica then
 /// did. If the replica did nothing, the finding is added only if `is_needed`.
-pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_needed): (&str, bool), notes: &mut Notes) {
-    let (point, (sends, end)) = (view.after_read(id, read), step(view, id, read));
+pub(super) fn add_reaction(
+    run: &RecordedRun<'_>,
+    id: Id,
+    read: &Read,
+    (start, is_needed): (&str, bool),
+    notes: &mut Notes,
+) {
+    let (point, (sends, end)) = (run.after_read(id, read), step(run, id, read));
     let sent = sends.first().map(|sent| {
         let to = sent.header.as_ref().map(|header| header.0).filter(|to| Some(*to) != Header::of(&read.text).src);
         let to = to.map_or_else(String::new, |to| format!(" to {to}"));
-        format!("sent {}{to}{}", message(&sent.text), view.code.briefly_sent_at(sent))
+        format!("sent {}{to}{}", message(&sent.text), run.code.briefly_sent_at(sent))
     });
-    let mut parts: Vec<String> = [changed(view, point, end, sends), sent].into_iter().flatten().collect();
+    let mut parts: Vec<String> = [changed(run, point, end, sends), sent].into_iter().flatten().collect();
     let sentence = |parts: &[String]| match parts {
         [] => start.to_owned(),
         _ => format!("{start}; then it {}", parts.join(", and ")),
     };
     let caption = Some(sentence(&parts));
-    let is_handled = !parts.is_empty() && view.sender(read).is_some();
+    let is_handled = !parts.is_empty() && run.sender(read).is_some();
     let passes_on = |location| {
-        is_handled && view.code.statement(location).is_some_and(|test| view.code.dispatches(test, test.span()))
+        is_handled && run.code.statement(location).is_some_and(|test| run.code.dispatches(test, test.span()))
     };
-    let test = last_test(view, point, end).filter(|(_, location)| sends.is_empty() && !passes_on(*location));
+    let test = last_test(run, point, end).filter(|(_, location)| sends.is_empty() && !passes_on(*location));
     if let Some((probe, location)) = test {
-        parts.push(format!("{} at {}", tested(view, location, Some(probe)), view.code.location(location)));
+        parts.push(format!("{} at {}", tested(run, location, Some(probe)), run.code.location(location)));
     }
     if is_needed || !parts.is_empty() {
         let excerpt = match sends.first() {
-            Some(sent) => excerpts::why_it_ran(view, view.before_send(id, sent), view.code.makers(sent)),
-            None => test.and_then(|test| excerpts::probed(view, id, test.0)),
+            Some(sent) => excerpts::why_it_ran(run, run.before_send(id, sent), run.code.creating_stack(sent)),
+            None => test.and_then(|test| excerpts::probed(run, id, test.0)),
         };
         notes.add_captioned(point, sentence(&parts), excerpt.map(|excerpt| Excerpt { caption, ..excerpt }));
     }
@@ -159,9 +165,9 @@ pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_need
 
 /// Describes a read, such as "at 1.250 s, 0001 read `vote` of 0002". `with_origin` adds the message's fields and the
 /// line that sent it.
-pub(super) fn reading(view: &View<'_>, id: Id, read: &Read, with_origin: bool) -> String {
-    let what = match (with_origin, view.sender(read)) {
-        (true, _) => arrival(view, read),
+pub(super) fn reading(run: &RecordedRun<'_>, id: Id, read: &Read, with_origin: bool) -> String {
+    let what = match (with_origin, run.sender(read)) {
+        (true, _) => arrival(run, read),
         (false, Some(sender)) => format!("{} of {sender}", kind(&read.text)),
         (false, None) => kind(&read.text),
     };
@@ -169,6 +175,6 @@ pub(super) fn reading(view: &View<'_>, id: Id, read: &Read, with_origin: bool) -
 }
 
 /// Adds a finding that describes a read and what the replica then did.
-pub(super) fn add_handling(view: &View<'_>, id: Id, read: &Read, with_origin: bool, notes: &mut Notes) {
-    add_reaction(view, id, read, (&reading(view, id, read, with_origin), with_origin), notes);
+pub(super) fn add_handling(run: &RecordedRun<'_>, id: Id, read: &Read, with_origin: bool, notes: &mut Notes) {
+    add_reaction(run, id, read, (&reading(run, id, read, with_origin), with_origin), notes);
 }

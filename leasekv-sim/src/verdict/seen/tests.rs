@@ -142,8 +142,8 @@ impl Scene {
         });
     }
 
-    fn view(&self) -> View<'_> {
-        View::new(&self.report, &self.sight)
+    fn run(&self) -> RecordedRun<'_> {
+        RecordedRun::new(&self.report, &self.sight)
     }
 
     /// Explains a cause whose evidence names a replica and a time.
@@ -156,8 +156,8 @@ impl Scene {
 
     /// The labels of the excerpt of line 5, just before a change of replica 0.
     fn labels_before(&self, change: usize) -> Vec<String> {
-        let view = self.view();
-        let excerpt = excerpts::why_it_ran(&view, view.before_change(Id(0), change), &[location(5)]).unwrap();
+        let run = self.run();
+        let excerpt = excerpts::why_it_ran(&run, run.before_change(Id(0), change), &[location(5)]).unwrap();
         excerpt.marks.iter().map(|it| it.label()).filter(|it| !it.is_empty()).collect()
     }
 }
@@ -253,7 +253,7 @@ fn the_redirect_of_the_evidence_is_the_one_that_is_shown() {
 
 #[test]
 fn a_log_that_is_not_found_is_unknown_and_not_empty() {
-    let broken = |leaders_log: &str| {
+    let violation = |leaders_log: &str| {
         let mut scene = Scene::new();
         let log = |length| Value::List("list".into(), ["a", "b", "c"][..length].iter().map(|it| text(it)).collect());
         for (id, name) in [leaders_log, "self.log", "self.log"].into_iter().enumerate() {
@@ -265,11 +265,11 @@ fn a_log_that_is_not_found_is_unknown_and_not_empty() {
             scene.acknowledge(time, value);
             (1..3).for_each(|id| scene.set(id, time + 10, "self.log", log(length)));
         }
-        let view = scene.view();
-        checks::commit(&view, &Puts::new(&view), &view.requests()[0]).map(|it| it.text)
+        let run = scene.run();
+        checks::commit(&run, &Puts::new(&run), &run.requests()[0]).map(|it| it.text)
     };
-    assert!(broken("self.log").unwrap().contains("only 0000 had had it in `self.log`"));
-    assert_eq!(broken("Replica.log"), None);
+    assert!(violation("self.log").unwrap().contains("only 0000 had had it in `self.log`"));
+    assert_eq!(violation("Replica.log"), None);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_role_changes_within_one_replica() {
         first.iter().enumerate().for_each(|(id, it)| scene.set(id, 1, name, plain(it)));
         scene.set(0, 500, name, plain(then));
         scene.acknowledge(1_000, "a");
-        Roles::new(&scene.view()).reigns.len()
+        Roles::new(&scene.run()).reigns.len()
     };
     assert_eq!(reigns("self.state", ["0", "0", "0"], "2"), 1);
     assert_eq!(reigns("self.leader_rank", ["2", "0", "1"], "2"), 0);

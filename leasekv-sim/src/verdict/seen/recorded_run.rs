@@ -6,8 +6,12 @@
 //! is one execution of a condition or an assignment, with the values that it used. Many events share a timestamp, so a
 //! [`Point`] also has a position among the sends and reads, and among the changes.
 //!
-//! Changes and probes exist only for the *watched* part of the run, which was replayed under a tracer. A *step* is the
-//! work that a replica does after a read, until its next read or for at most [`REACTION_TIME`].
+//! Changes and probes exist only for the *watched* part of the run, which was replayed under a tracer. A *read* is the
+//! receipt of one datagram. A *step* is the work that a replica does after a read, until its next read or for at most
+//! [`REACTION_TIME`].
+//!
+//! A variable is identified by its index in the replica's list of variables, and a change by its index in the list of
+//! changes.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -78,7 +82,7 @@ impl Header {
 }
 
 /// The recording of a run (`sight`) and its report, with indexes for the queries.
-pub(super) struct View<'a> {
+pub(super) struct RecordedRun<'a> {
     pub sight: &'a Sight,
     pub report: &'a Report,
     pub code: Code<'a>,
@@ -94,8 +98,8 @@ pub(super) struct View<'a> {
     changes_by: HashMap<(usize, usize, u32), Vec<usize>>,
 }
 
-impl<'a> View<'a> {
-    pub(super) fn new(report: &'a Report, sight: &'a Sight) -> View<'a> {
+impl<'a> RecordedRun<'a> {
+    pub(super) fn new(report: &'a Report, sight: &'a Sight) -> RecordedRun<'a> {
         let gaps = sight.gaps.iter().filter_map(|gap| if let Gap::Places(time) = gap { Some(*time) } else { None });
         let known_until = gaps.fold(report.duration, Duration::min);
         let histories = sight.replicas.iter().map(|replica| {
@@ -116,7 +120,7 @@ impl<'a> View<'a> {
                 }
             }
         }
-        View {
+        RecordedRun {
             sight,
             report,
             code: Code::new(sight),
@@ -236,10 +240,11 @@ impl<'a> View<'a> {
         let recent = self
             .probes_before(point)
             .take_while(move |probe| is_after(probe) || point.time <= probe.time + REACTION_TIME);
-        recent.filter(move |probe| is_after(probe) || read.is_some_and(|read| self.is_in_reader(probe, read)))
+        recent.filter(move |probe| is_after(probe) || read.is_some_and(|read| self.is_in_reading_function(probe, read)))
     }
 
-    fn is_in_reader(&self, probe: &Probe, read: &Read) -> bool {
+    /// Whether the probe is in one of the functions on the call stack of `read`.
+    fn is_in_reading_function(&self, probe: &Probe, read: &Read) -> bool {
         self.location_of(probe).is_some_and(|location| {
             self.code.locations(read.stack).iter().any(|frame| frame.function == location.function)
         })
@@ -266,19 +271,19 @@ impl<'a> View<'a> {
 
     /// The read that began the step at `point`. `None` if the replica has waited since its last read, so that a timer
     /// probably began the step.
-    pub(super) fn trigger(&self, point: Point) -> Option<&'a Read> {
+    pub(super) fn triggering_read(&self, point: Point) -> Option<&'a Read> {
         self.reads_before(point).last().filter(|read| point.time <= read.time + REACTION_TIME)
     }
 
-    /// The message that the replica is handling at `point`. Like [`View::trigger`], but `None` if the replica has read
-    /// several messages in a row without handling them, because it may now be handling any of them.
-    pub(super) fn handled(&self, point: Point) -> Option<&'a Read> {
-        let read = self.trigger(point)?;
+    /// The message that the replica is handling at `point`. Like [`RecordedRun::triggering_read`], but `None` if the
+    /// replica has read several messages in a row before handling any. It is then unknown which of them it is handling.
+    pub(super) fn handled_read(&self, point: Point) -> Option<&'a Read> {
+        let read = self.triggering_read(point)?;
         let is_batch = self.reads_before(point).iter().nth_back(1).is_some_and(|previous| {
             let mut between = self.probes_before(point).take_while(|probe| probe.order >= read.order);
             previous.order + 1 == read.order
                 && read.time <= previous.time + REACTION_TIME
-                && between.all(|probe| probe.order > read.order || self.is_in_reader(probe, read))
+                && between.all(|probe| probe.order > read.order || self.is_in_reading_function(probe, read))
         });
         Some(read).filter(|_| !is_batch)
     }
@@ -335,6 +340,7 @@ impl<'a> View<'a> {
         self.ids().any(|id| self.changes_by.contains_key(&(id.0.into(), statement.source, statement.line)))
     }
 
+    /// The index of the last change that `statement` made before `point`.
     pub(super) fn last_change_by(&self, point: Point, statement: &Statement) -> Option<usize> {
         let all = self.changes_by.get(&(point.id.0.into(), statement.source, statement.line))?;
         all[..all.partition_point(|at| *at < point.changes)].last().copied()
@@ -349,7 +355,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether a variable of this name was recorded before `point`. If not, nothing can be said about its contents.
-    pub(super) fn knows(&self, point: Point, name: &str) -> bool {
+    pub(super) fn was_recorded(&self, point: Point, name: &str) -> bool {
         self.variable(point.id, name).is_some_and(|variable| !self.history_before(point, variable).is_empty())
     }
 
@@ -368,7 +374,7 @@ impl<'a> View<'a> {
     }
 
     /// The call stack of the change that directly follows `point`.
-    pub(super) fn changers(&self, point: Point) -> &'a [SourceLocation] {
+    pub(super) fn change_stack(&self, point: Point) -> &'a [SourceLocation] {
         self.change(point.id, point.changes).stack.map_or(&[], |stack| self.code.locations(stack))
     }
 
@@ -389,7 +395,7 @@ impl<'a> View<'a> {
     }
 
     /// Describes a variable for the report: its value at `point`, and when and where it got that value.
-    pub(super) fn state(&self, point: Point, variable: usize) -> Option<State> {
+    pub(super) fn describe_variable(&self, point: Point, variable: usize) -> Option<State> {
         let value = self.value(point, variable)?;
         let history = self.history_before(point, variable);
         let change = self.change(point.id, *history.last()?);
@@ -399,7 +405,7 @@ impl<'a> View<'a> {
             replica: point.id,
             time_ns: nanoseconds(point.time),
             name: self.name(point.id, variable).to_owned(),
-            value: shown(&value),
+            value: format_value(&value),
             since: since + &self.line_of(change),
         })
     }
@@ -411,6 +417,7 @@ impl<'a> View<'a> {
     }
 }
 
+/// Whether an edit assigns a whole message: a dict with the key `dst`, or the JSON text of an object.
 fn is_message(edit: &Edit) -> bool {
     match edit {
         Edit::Set(Value::Dict(entries)) => {
@@ -422,7 +429,7 @@ fn is_message(edit: &Edit) -> bool {
 }
 
 /// A value as Python writes it, or its size if that is long.
-pub(super) fn shown(value: &Value) -> String {
+pub(super) fn format_value(value: &Value) -> String {
     let text = value.to_string();
     match value {
         Value::List(kind, items) if text.len() > MAX_VALUE && is_whole(value) => {
@@ -451,6 +458,6 @@ pub(super) fn is_whole(value: &Value) -> bool {
 }
 
 /// Formats IDs as "0001, 0002 and 0003".
-pub(super) fn list(ids: impl IntoIterator<Item = Id>) -> String {
+pub(super) fn list_ids(ids: impl IntoIterator<Item = Id>) -> String {
     join_with_and(&ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>())
 }
