@@ -17,8 +17,12 @@
 //! - A *queue* holds the waiters at one key that compete for the same elements, in the order of their arrival.
 //! - A *trial* is the leader's tentative run of requests before it logs the resulting writes.
 //! - A pop is *admitted* when the member decides, on its arrival, whether it goes through the log at once.
-//! - A member *defers* its pops, that is, wakes none of them, while the leader's responses are overdue.
-//! - A request is *narrowed* for one run by dropping its keys of the wrong type, or by reordering its keys.
+//! - A member *defers* its pops, that is, wakes none of them, while the leader's responses are overdue. It may soon
+//!   disconnect its clients, and an element that was popped for one of them would be lost.
+//! - The queues at a key are *examined* when this module looks for waiters that the key now has data for.
+//! - A waiter is *woken* when it leaves its queues to run again.
+//! - A woken request is *narrowed* if it runs with a changed list of keys. Keys of the wrong type are dropped, so that
+//!   they cause no error, and the key that was filled first comes first, as in Redis.
 //!
 //! # The method
 //!
@@ -28,18 +32,18 @@
 //! supply > older queued pops + older pops that are running + older claims of other members
 //! ```
 //!
-//! The *supply* is the number of such requests that the keys could satisfy now. A [claim](super::claims) is another
-//! member's announcement of a blocked pop. For example, if A, B and C are blocked on a list and two elements are
-//! pushed, A and B run, and C stays queued. If D arrives before their pops are applied, it sees two elements but three
-//! older pops. So D *makes way*: it joins the queue behind C, although the list is not empty. Whenever a key changes,
-//! or a running pop ends, the queues at that key are examined again.
+//! The *supply* is the number of pops like this one that the keys could satisfy now. A [claim](super::claims) is
+//! another member's announcement of a blocked pop. For example, if A, B and C are blocked on a list and two elements
+//! are pushed, A and B run, and C stays queued. If D arrives before their pops are applied, it sees two elements but
+//! three older pops. So D *makes way*: it joins the queue behind C, although the list is not empty. Whenever a key
+//! changes, or a running pop ends, the queues at that key are examined again.
 //!
 //! A new pop without an element first runs as a read that *only checks* its arguments and the types of its keys. So it
 //! gets its errors at once, as in Redis, but cannot take an older pop's element.
 //!
 //! The rule has two exceptions, in which a pop may overtake older ones. A new pop may [skip the check](SkipCheck). And
-//! a pop that has only made way runs once before it times out, because a null reply would wrongly say that its keys
-//! were empty.
+//! a pop that has been making way since its arrival, and so has never found its keys empty, runs once before it times
+//! out. A null reply would wrongly say that its keys were empty.
 //!
 //! # Why it is correct
 //!
@@ -143,9 +147,9 @@ struct Wakeups {
     waiting: BTreeMap<Position, Supply>,
 }
 
-/// Which state of the keys is examined.
+/// The state of the keyspace against which a queue is examined.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum View {
+enum ExaminedState {
     /// The state after the applied entries.
     Applied,
     /// The state inside a trial, which includes the entries that are logged but not applied. A chosen pop runs
@@ -188,7 +192,7 @@ impl Blocked {
     }
 
     /// Whether the connection has a blocking request that has not ended or been cancelled.
-    pub(crate) fn is_wanted(&self, connection: ConnectionId) -> bool {
+    pub(crate) fn has_waiter(&self, connection: ConnectionId) -> bool {
         self.waiters.position_of(connection).is_some()
     }
 
@@ -220,9 +224,9 @@ impl Blocked {
         let Waiter { ref wait, queue, .. } = self.waiters[position];
         let supply = keyspace.servable_clients(request.spec, args).unwrap_or(0);
         let older_at = |&key: &KeyId| {
-            let (own, others) = (self.waiters.queued(key, queue), self.claims.rivals(key, queue.consumer_group));
+            let (local, others) = (self.waiters.queued(key, queue), self.claims.rivals(key, queue.consumer_group));
             // Counting further would not change the decision, and a queue may be long.
-            let queued = own.map(drop).chain(others.map(drop)).take(supply.max(1)).count();
+            let queued = local.map(drop).chain(others.map(drop)).take(supply.max(1)).count();
             queued + self.waiters.reserving(key, queue).len()
         };
         let older: usize = wait.keys.iter().map(older_at).sum();
@@ -328,7 +332,7 @@ impl Blocked {
     fn end(&mut self, position: Position) -> Waiter {
         self.claims.release(position);
         let waiter = self.waiters.remove(position);
-        // The waiter may have left the element that was reserved for it, so the next waiters must be examined.
+        // An element may have been reserved for this waiter, and not taken. So examine the next waiters.
         if waiter.state.is_underway() {
             self.note_changes(waiter.wait.keys.iter().copied().map(Some));
         }
@@ -382,8 +386,8 @@ impl Blocked {
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     ///
     /// `defers_pops` is set while the leader's responses are overdue. This member may then disconnect its clients soon,
-    /// and an element popped for one of them would be lost. So pops stay queued. A pop with a timeout still times out,
-    /// or runs if it has only made way.
+    /// and an element popped for one of them would be lost. So pops stay queued. A pop with a timeout still times out.
+    /// If it has never found its keys empty, it runs instead.
     ///
     /// `may_claim` returns `true` for the connections whose pops are announced to the other members.
     pub(crate) fn take_ready(
@@ -401,10 +405,10 @@ impl Blocked {
             self.changed.append(&mut self.deferred);
         }
         let mut wakeups = self.examine_changed(keyspace, now, defers_pops, &may_claim);
-        // The null reply of a timeout means that the keys were empty. A pop that has only made way has never seen its
-        // keys empty, so it runs instead of timing out. While pops are deferred, such a pop runs without waiting for
-        // its deadline: over a slow link, the reply would otherwise come long after the timeout, when the client may be
-        // gone.
+        // The null reply of a timeout means that the keys were empty. So a pop that has never found its keys empty runs
+        // at its deadline instead of timing out. While pops are deferred, such a pop runs at once. The link to the
+        // leader is slow then, so a pop that started at its deadline would get its reply long after the timeout, when
+        // the client may be gone.
         let is_due = |deadline| deadline <= now || defers_pops && deadline != Time::NEVER;
         for (_, position) in self.waiters.deadlines().take_while(|(deadline, _)| is_due(*deadline)) {
             let waiter = &self.waiters[position];
@@ -446,7 +450,7 @@ impl Blocked {
         // A pop is queued under each of its keys, and `has_empty_keys` reads all of them. So check each pop only once.
         let mut visited = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
-            let mut left_for = None;
+            let mut oldest_rival = None;
             for queue in Vec::from_iter(self.waiters.queues(key)) {
                 // A pop that was making way may time out normally once it has seen its keys empty.
                 while let Some(first) = self.waiters.first_making_way(key, queue)
@@ -459,18 +463,20 @@ impl Blocked {
                     self.deferred.insert(key);
                     continue;
                 }
-                let Some(unserved) = self.examine(key, queue, View::Applied, keyspace, &mut wakeups) else {
+                let Some(unserved) = self.examine(key, queue, ExaminedState::Applied, keyspace, &mut wakeups) else {
                     continue;
                 };
+                // If an element is being left for another member's client, find the oldest such client, so that
+                // `Claims` can limit the wait for it.
                 let oldest = self.claims.rivals(key, queue.consumer_group).next().filter(|_| unserved.has_yielded);
-                left_for = left_for.into_iter().chain(oldest).min();
+                oldest_rival = oldest_rival.into_iter().chain(oldest).min();
                 // Announce the pop again, because its earlier claim may have been lost or dropped.
                 let Waiter { request, wait, since, .. } = &self.waiters[unserved.position];
                 if may_claim(request.connection) {
                     self.claims.claim(unserved.position, *since, wait, now);
                 }
             }
-            self.claims.note_yielding(key, left_for, now);
+            self.claims.note_yielding(key, oldest_rival, now);
         }
         wakeups
     }
@@ -492,7 +498,7 @@ impl Blocked {
         let mut wakeups = Wakeups::default();
         for &key in keys {
             for queue in self.waiters.queues(key).filter(|queue| !queue.pops) {
-                self.examine(key, queue, View::Applied, keyspace, &mut wakeups);
+                self.examine(key, queue, ExaminedState::Applied, keyspace, &mut wakeups);
             }
         }
         self.wake(wakeups.ready)
@@ -513,10 +519,11 @@ impl Blocked {
         keyspace: &Keyspace,
     ) -> Option<(Packed, Option<Error>)> {
         let mut wakeups = Wakeups::default();
-        // Skip a missing list or sorted set. A pop may have an element in another of its keys, but the queue at that
-        // key decides who gets it. A missing stream is examined, because it makes `XREADGROUP` fail.
+        // Skip a missing list or sorted set. A pop in this queue may have an element at another of its keys, but the
+        // other key's queue decides who gets that element. A missing stream is examined, because it makes `XREADGROUP`
+        // fail.
         if queue.kind == Group::Stream || keyspace.has_key(key) {
-            self.examine(key, queue, View::Trial, keyspace, &mut wakeups);
+            self.examine(key, queue, ExaminedState::Trial, keyspace, &mut wakeups);
         }
         if let Some((position, error)) = wakeups.failed.pop_first() {
             return Some((self.dequeue(position, State::AwaitingCommit, None), Some(error)));
@@ -534,28 +541,29 @@ impl Blocked {
         &self,
         key: KeyId,
         queue: Queue,
-        view: View,
+        examined: ExaminedState,
         keyspace: &Keyspace,
         wakeups: &mut Wakeups,
     ) -> Option<Unserved> {
         let mut rivals = self.claims.rivals(key, queue.consumer_group).peekable();
         // A trial already shows the effect of the pops in the log. Reserving elements for them would count them twice.
-        let has_popped = |position| view == View::Trial && self.is_logged(position);
+        let has_popped = |position| examined == ExaminedState::Trial && self.is_logged(position);
         let mut reserving = self.waiters.reserving(key, queue).filter(|position| !has_popped(*position)).peekable();
-        // `taken` counts the elements that go to older pops at this member, and `left` those left for other members.
-        let (mut taken, mut left, mut without_data) = (0, 0, None);
+        // `for_local` counts the elements that go to older pops at this member, and `for_rivals` the elements that are
+        // left for older pops at other members. `empty_read` is the last reader's request that found no data.
+        let (mut for_local, mut for_rivals, mut empty_read) = (0, 0, None);
         for position in self.waiters.queued(key, queue) {
-            if view == View::Trial && wakeups.ready.len() + wakeups.failed.len() > 0 {
+            if examined == ExaminedState::Trial && wakeups.ready.len() + wakeups.failed.len() > 0 {
                 break;
             }
             let waiter = &self.waiters[position];
             // Skip a waiter that was already decided under another of its keys, and a reader whose arguments equal
             // those of the last reader that found no data.
             let is_woken = wakeups.ready.contains_key(&position);
-            if is_woken || wakeups.failed.contains_key(&position) || without_data == Some(&waiter.wait.request) {
+            if is_woken || wakeups.failed.contains_key(&position) || empty_read == Some(&waiter.wait.request) {
                 // A woken pop may take its element from this key, so count it. If the pop uses another of its keys,
                 // this key is examined again when the pop ends.
-                taken += usize::from(is_woken && queue.pops);
+                for_local += usize::from(is_woken && queue.pops);
                 continue;
             }
             let supply = match wakeups.waiting.remove(&position).map_or_else(|| waiter.supply(keyspace), Ok) {
@@ -566,28 +574,32 @@ impl Blocked {
                 }
             };
             let count = supply.count;
-            while taken + left < count && reserving.next_if(|older| *older < position).is_some() {
-                taken += 1;
+            while for_local + for_rivals < count && reserving.next_if(|older| *older < position).is_some() {
+                for_local += 1;
             }
-            while queue.pops && taken + left < count && rivals.next_if(|(since, _)| *since < waiter.since).is_some() {
-                left += 1;
+            while queue.pops
+                && for_local + for_rivals < count
+                && rivals.next_if(|(since, _)| *since < waiter.since).is_some()
+            {
+                for_rivals += 1;
             }
-            if taken + left < count {
-                taken += usize::from(queue.pops);
+            if for_local + for_rivals < count {
+                for_local += usize::from(queue.pops);
                 wakeups.ready.insert(position, supply.narrowed);
                 continue;
             }
             wakeups.waiting.insert(position, supply);
             if queue.pops {
-                return Some(Unserved { position, has_yielded: taken < count });
+                return Some(Unserved { position, has_yielded: for_local < count });
             }
-            without_data = Some(&waiter.wait.request);
+            empty_read = Some(&waiter.wait.request);
         }
         None
     }
 
-    /// Whether a waiter is a new pop that had an element at its admission, and has been put into the log since. A pop
-    /// that was admitted without an element never counts: it may have found nothing, and so keeps its reservation.
+    /// Whether a waiter is a new pop that had an element at its admission, and has been put into the log since. A trial
+    /// then no longer sees that element, so it need not be reserved. For a pop that was admitted without an element,
+    /// the result is always `false`: that pop may have taken nothing, so an element must stay reserved for it.
     fn is_logged(&self, position: Position) -> bool {
         let state = self.waiters[position].state;
         matches!(state, State::Running { admission_epoch: Some(epoch) } if epoch < self.log_epoch)

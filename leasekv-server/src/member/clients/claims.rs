@@ -47,6 +47,7 @@ pub struct Claim {
 type Claimant = (Id, u64);
 /// Another member's blocked request. The logical time of its arrival comes first, so that the oldest sorts first.
 type Rival = (Index, Claimant);
+/// Sorts before every real rival, and so serves as the start of a range.
 const OLDEST: Rival = (Index::ZERO, (Id(0), 0));
 
 /// The hash of a consumer group's name. Pops from lists and sorted sets use the empty name.
@@ -68,18 +69,21 @@ struct StoredClaim {
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     /// When each of this member's claims was last announced, by its position.
-    own: BTreeMap<u64, Time>,
+    announced_at: BTreeMap<u64, Time>,
     /// The updates that must be sent to all other members: a request's position with its claim, or with `None` to
     /// release the claim.
     pub announcements: Vec<(u64, Option<Claim>)>,
+    /// The claims that other members have announced.
     others: BTreeMap<Claimant, StoredClaim>,
+    /// An index of `others`, in which the rivals for one key and consumer group are adjacent, the oldest first.
     by_key: BTreeSet<(KeyId, GroupId, Rival)>,
-    /// The keys in which an element is being left for another member's client, with that client and the deadline.
+    /// The keys at which this member is *yielding*, that is, leaving an element for a rival. Each has that rival, and
+    /// the time by which the rival must take the element.
     yielding: BTreeMap<KeyId, (Rival, Time)>,
     /// The keys of dropped claims. The requests that are blocked on them must be checked again.
     pub freed: Vec<KeyId>,
-    /// The lowest [`since`](Self::since) for a new request.
-    earliest: Index,
+    /// The current value of the logical clock: see [`since`](Self::since).
+    logical_clock: Index,
 }
 
 impl Claims {
@@ -87,14 +91,14 @@ impl Claims {
     /// `applied` index, never decreases, and is higher than that of every claim received so far. The applied index
     /// alone would not order the requests while the log is idle, and would favour a member that lags.
     pub(crate) fn since(&mut self, applied: Index) -> Index {
-        self.earliest = self.earliest.max(applied);
-        self.earliest
+        self.logical_clock = self.logical_clock.max(applied);
+        self.logical_clock
     }
 
     /// Announces a blocked request, unless it was announced within the last [`YIELD_TIMEOUT`].
     pub(crate) fn claim(&mut self, position: u64, since: Index, wait: &BlockingRequest, now: Time) {
-        if self.own.get(&position).is_none_or(|at| now.since(*at) >= YIELD_TIMEOUT) {
-            self.own.insert(position, now);
+        if self.announced_at.get(&position).is_none_or(|at| now.since(*at) >= YIELD_TIMEOUT) {
+            self.announced_at.insert(position, now);
             let claim = Claim { since, keys: wait.keys.clone(), group: wait.group.clone() };
             self.announcements.push((position, Some(claim)));
         }
@@ -102,7 +106,7 @@ impl Claims {
 
     /// Withdraws the claim of a request that has ended, if it has one.
     pub(crate) fn release(&mut self, position: u64) {
-        if self.own.remove(&position).is_some() {
+        if self.announced_at.remove(&position).is_some() {
             self.announcements.push((position, None));
         }
     }
@@ -110,12 +114,12 @@ impl Claims {
     /// The positions of the requests that this member has announced, and not released.
     #[cfg(test)]
     pub(super) fn own_positions(&self) -> impl Iterator<Item = u64> {
-        self.own.keys().copied()
+        self.announced_at.keys().copied()
     }
 
     /// Records a claim that another member has announced.
     pub(crate) fn add(&mut self, claimant: Claimant, claim: Claim) {
-        self.earliest = self.earliest.max(Index(claim.since.0.saturating_add(1)));
+        self.logical_clock = self.logical_clock.max(Index(claim.since.0.saturating_add(1)));
         let stored = StoredClaim { since: claim.since, keys: claim.keys, group: group_id(&claim.group) };
         if self.others.get(&claimant) == Some(&stored) {
             return;
@@ -144,7 +148,7 @@ impl Claims {
         selected.into_iter().for_each(|claimant| self.remove(claimant));
     }
 
-    /// The other members' clients that wait for `key` in a consumer group, the oldest first.
+    /// The other members' clients that wait for `key` with the consumer group `group`, the oldest first.
     pub(crate) fn rivals(&self, key: KeyId, group: GroupId) -> impl Iterator<Item = Rival> {
         let later = self.by_key.range((key, group, OLDEST)..);
         later.take_while(move |entry| (entry.0, entry.1) == (key, group)).map(|(.., rival)| *rival)

@@ -53,26 +53,28 @@ struct Client {
     direct: u32,
     forwarded: u32,
     /// How many of the forwarded requests must run at a particular position in the log, and have not reached it yet.
-    queued: u32,
-    /// How many of the forwarded requests the leader has to run.
+    awaiting_position: u32,
+    /// How many of the forwarded requests are writes, or other requests that only the leader can run.
     writes: u32,
 }
 
+/// The state of each connection. [`NOBODY`] counts as a connection at the standalone port.
 #[derive(Debug, Default)]
-struct Table {
+struct ConnectionTable {
     /// A connection at `--listen` has an entry only while it has unanswered requests.
     entries: HashMap<ConnectionId, Client, BuildHasherDefault<rustc_hash::FxHasher>>,
     /// The number of connections at the standalone port.
     standalone: usize,
 }
 
-impl Table {
+impl ConnectionTable {
     fn get(&self, connection: ConnectionId) -> Client {
         let client = self.entries.get(&connection).copied().unwrap_or_default();
         if connection == NOBODY { Client { port: Port::Standalone, ..client } } else { client }
     }
 
-    /// A quick test that avoids the hash lookup while the standalone port has no clients.
+    /// Returns `false` only if the connection is certainly not at the standalone port. This avoids the hash lookup
+    /// while that port has no clients.
     fn may_be_standalone(&self, connection: ConnectionId) -> bool {
         self.standalone > 0 || connection == NOBODY
     }
@@ -89,7 +91,7 @@ impl Table {
 /// All that a member keeps for its clients, except the requests that wait on one of the two paths.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    table: Table,
+    table: ConnectionTable,
     pub blocked: Blocked,
     pub served: Served,
     pub paused: Paused,
@@ -102,7 +104,7 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn new(max_reply_bytes: usize) -> Clients {
         Clients {
-            table: Table::default(),
+            table: ConnectionTable::default(),
             blocked: Blocked::default(),
             served: Served::default(),
             paused: Paused::default(),
@@ -142,8 +144,8 @@ impl Clients {
         }
     }
 
-    /// Returns the path of a request, and whether the request is a read with no unanswered request before it on its
-    /// connection.
+    /// Returns the path that a request takes, and a flag. The flag is `true` if the request is a read, and its
+    /// connection has no earlier unanswered request.
     ///
     /// When an upgrade of the log version enables forwarding, a connection stays on the direct path until its requests
     /// there are answered. Otherwise a forwarded request could overtake them.
@@ -193,17 +195,17 @@ impl Clients {
         let Some(client) = self.table.standalone_mut(connection) else {
             return needs_log_position;
         };
-        let is_queued = needs_log_position || client.queued > 0;
+        let runs_at_log_position = needs_log_position || client.awaiting_position > 0;
         client.forwarded += 1;
         client.writes += u32::from(is_write);
-        client.queued += u32::from(is_queued);
-        is_queued
+        client.awaiting_position += u32::from(runs_at_log_position);
+        runs_at_log_position
     }
 
     /// Records that the log has been applied up to the position of a forwarded request.
     pub(crate) fn note_log_position_reached(&mut self, connection: ConnectionId) {
         if let Some(client) = self.table.standalone_mut(connection) {
-            client.queued -= 1;
+            client.awaiting_position -= 1;
         }
     }
 
@@ -218,7 +220,8 @@ impl Clients {
     }
 
     /// Whether a read that is about to run must be paused. The read is never paused while its connection has unanswered
-    /// direct requests or forwarded writes. Those requests came after the read, and would overtake it.
+    /// direct requests or forwarded writes. Those requests came after the read and cannot be paused with it, so they
+    /// would overtake it.
     #[inline]
     pub(crate) fn must_pause(&self, read: &Submitted, args: &[&[u8]]) -> bool {
         self.paused.is_due(read, args, self.replies.bytes())
@@ -262,8 +265,8 @@ impl Clients {
     }
 
     /// Runs a request and adds its reply. If the buffered replies already exceed `max_reply_bytes`, the connection may
-    /// be closed instead of getting the reply. Its later reads are then skipped, but its writes still run, because they
-    /// are in the log.
+    /// be closed instead of getting the reply. The connection's later reads are then skipped, but its writes still run,
+    /// because they are in the log.
     fn add_reply(&mut self, request: &Submitted, run: impl FnOnce(&mut Reply<'_>)) {
         if !self.replies.is_flooded(request.connection) {
             let before = self.replies.bytes();
@@ -283,12 +286,12 @@ impl Clients {
         }
     }
 
-    /// Call this after applying the entry `applied`. Answers the [served](super::served) pops that have committed, and
-    /// queues those again whose entry was replaced. Returns whether any was replaced.
+    /// Call this after applying the entry `applied`. Answers the [served](super::served) pops that have committed. A
+    /// pop whose entry a later leader has replaced goes back to its queues. Returns whether that happened to any pop.
     pub(crate) fn settle_served(&mut self, applied: LogId, keyspace: &Keyspace) -> bool {
-        let mut is_any_undone = false;
+        let mut is_any_replaced = false;
         while let Some((pop, has_committed)) = self.served.take_settled(applied) {
-            is_any_undone |= !has_committed;
+            is_any_replaced |= !has_committed;
             // A replaced pop counts as one that has found nothing, so it goes back to its queues.
             self.add_reply(
                 &pop.request,
@@ -296,7 +299,7 @@ impl Clients {
             );
             self.block_if_empty(&pop.request, &unpack(&pop.args).expect("this process packed the request").0, keyspace);
         }
-        is_any_undone
+        is_any_replaced
     }
 
     /// Closes the connections of the served pops that `is_lost` selects. Such a pop may have committed or may still
@@ -320,11 +323,11 @@ impl Clients {
         keyspace.forget_changed_keys();
         for (request, args) in self.blocked.take_readers(&keys, keyspace) {
             let (args, _) = unpack(&args).expect("this process packed the request");
-            let author = self.tracking.interrupt(request.connection, keyspace, &mut self.replies);
+            let active_client = self.tracking.interrupt(request.connection, keyspace, &mut self.replies);
             self.run(&request, &args, &*keyspace, |keyspace, reply| {
                 request.read(&args, keyspace, keyspace.time_ms(), reply);
             });
-            self.tracking.resume(author);
+            self.tracking.resume(active_client);
         }
         self.blocked.note_changes(keys.iter().copied().map(Some));
         self.blocked.count_readers(&keys)
@@ -425,9 +428,9 @@ impl Clients {
         self.paused.end_turn();
     }
 
-    /// Removes and returns the blocked requests for which data has arrived. Pops on the forwarded path are announced to
-    /// the other members, so that all are served in the order of their arrival. With `defers_pops`, pops stay blocked:
-    /// see [`Blocked::take_ready`].
+    /// Removes and returns the blocked requests for which data has arrived. Pops on the forwarded path are
+    /// [announced](super::claims) to the other members, so that the clients of all members are served in the order of
+    /// their arrival. With `defers_pops`, pops stay blocked: see [`Blocked::take_ready`].
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
         // Do not reserve an element for a client that is not reading its replies.
         self.paused.connections().for_each(|connection| self.blocked.note_not_run(connection));

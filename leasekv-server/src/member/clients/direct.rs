@@ -5,8 +5,8 @@
 //! proposal tentatively, in a *trial*, and log the resulting writes instead, which can take several entries. An
 //! unanswered request is in one of five states:
 //!
-//! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership, because the leader has
-//!   no lease. Later requests of the same connection wait in this state too.
+//! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership, because the leader
+//!   has no lease. Later requests of the same connection wait in this state too.
 //! - *gathered*: its proposal is not in the log yet.
 //! - *proposed*: its proposal is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
@@ -17,10 +17,10 @@
 //! A deposed leader cannot know whether its proposed writes will commit, so it can report neither success nor failure.
 //! It disconnects the clients that sent those writes, and drops their gathered and held requests.
 //!
-//! A connection's requests must not run with an unreported gap: if one is dropped without an error reply, no later one
-//! may run. The requests of a client that has disconnected still run, but that client cannot get an error. So its
-//! requests are not retried after a leader change. And if one of its requests times out, all its later ones are dropped
-//! too.
+//! If a request is dropped without an error reply, no later request of its connection may run, because the client
+//! relies on their order. This matters most for a client that has disconnected: its requests still run, but it cannot
+//! get an error. So its requests are not retried after a leader change. And if one of them times out, all its later
+//! requests are dropped too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
@@ -76,11 +76,11 @@ impl Requests {
         self.proposed.iter().map(|in_flight| &in_flight.proposal)
     }
 
-    /// The size of the writes that are not in the log yet, plus the zeros with which all pending `SETRANGE` commands
-    /// can pad their values.
+    /// The size of the writes that are not in the log yet, plus the padding of all unapplied `SETRANGE` commands.
+    /// Padding is the zeros that `SETRANGE` inserts when it writes past the end of a value.
     pub(crate) fn unlogged_bytes(&self) -> usize {
         let proposals = self.in_flight().chain(&self.gathered);
-        proposals.map(|proposal| proposal.writes.len() + proposal.gap_bytes).sum::<usize>()
+        proposals.map(|proposal| proposal.writes.len() + proposal.padding_bytes).sum::<usize>()
             + self.unconfirmed.write_bytes()
     }
 
@@ -89,7 +89,7 @@ impl Requests {
         self.in_flight().map(|proposal| proposal.growth).sum()
     }
 
-    /// The number of requests that wait for a log entry to be applied, or for a round.
+    /// The number of requests that wait for a log entry to be applied, or for a round of heartbeats.
     pub(crate) fn waiting_for_log(&self) -> usize {
         let proposals = self.in_flight().chain(&self.gathered);
         proposals.map(|proposal| proposal.requests.len()).sum::<usize>() + self.unconfirmed.len()
@@ -141,9 +141,9 @@ impl Requests {
     pub(crate) fn take_unconfirmed(&mut self, clients: &mut Clients) -> (VecDeque<Packed>, BTreeSet<ConnectionId>) {
         let all = self.unconfirmed.take_all();
         let requests = all.iter().map(|(request, _)| request);
-        let departed = departed(requests.clone(), clients);
+        let disconnected = disconnected(requests.clone(), clients);
         clients.finish_direct(requests);
-        (all, departed)
+        (all, disconnected)
     }
 
     /// Queues a request for a log entry of about `entry_bytes` at most. Only writes are stored in the entry; reads just
@@ -203,8 +203,8 @@ impl Requests {
             let mut request = request.clone();
             match is_too_new(&request, &args) {
                 true => {
-                    // A transaction that is too new for the log format never runs. Keep only the offending command,
-                    // which produces the error.
+                    // A transaction that is too new for the log format never runs. Keep only its first command that is
+                    // too new, because that command produces the error.
                     let args = split_prefix(&args).1;
                     let newer = match request.spec.op {
                         Op::Exec => commands(args).find(|(spec, args)| spec.check_version(args, version).is_err()),
@@ -229,7 +229,8 @@ impl Requests {
         self.proposed.push_back(InFlight { last: entry, unsent, proposal });
     }
 
-    /// If the newest proposal needs several entries, and some are not in the log yet, returns its last entry that is.
+    /// If the newest proposal needs several entries, and only some of them are in the log, returns the last logged
+    /// entry.
     pub(crate) fn unfinished(&self) -> Option<LogId> {
         let newest = self.proposed.back().filter(|in_flight| !in_flight.unsent.is_empty())?;
         Some(newest.last)
@@ -299,7 +300,7 @@ impl Requests {
         all.extend(self.unconfirmed.take_all());
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
-        all.retain(|(request, _)| !is_orphan(request, clients));
+        all.retain(|(request, _)| !has_disconnected(request, clients));
         clients.finish_direct(all.iter().map(|(request, _)| request));
         all
     }
@@ -351,12 +352,12 @@ impl Requests {
         [proposed, unconfirmed, held].into_iter().flatten().min()
     }
 
-    /// Refuses requests that have timed out. If a request's client has disconnected, drops that client's later requests
-    /// instead, so that they do not run after a gap.
+    /// Refuses requests that have timed out. A client that has disconnected cannot get the error, so its later requests
+    /// are dropped too. Otherwise they would run although an earlier request was skipped.
     fn refuse_late(&mut self, late: &[Submitted], clients: &mut Clients) {
-        let departed = departed(late.iter(), clients);
-        if !departed.is_empty() {
-            self.close(&departed, clients);
+        let disconnected = disconnected(late.iter(), clients);
+        if !disconnected.is_empty() {
+            self.close(&disconnected, clients);
         }
         late.iter().for_each(|request| self.refuse(request, clients));
     }
@@ -402,13 +403,13 @@ impl Requests {
 }
 
 /// Whether the client of a waiting request has disconnected.
-fn is_orphan(request: &Submitted, clients: &Clients) -> bool {
+fn has_disconnected(request: &Submitted, clients: &Clients) -> bool {
     request.has_client() && !clients.has_direct(request.connection)
 }
 
 /// The connections of those `requests` whose clients have disconnected.
-fn departed<'r>(requests: impl Iterator<Item = &'r Submitted>, clients: &Clients) -> BTreeSet<ConnectionId> {
-    requests.filter(|request| is_orphan(request, clients)).map(|request| request.connection).collect()
+fn disconnected<'r>(requests: impl Iterator<Item = &'r Submitted>, clients: &Clients) -> BTreeSet<ConnectionId> {
+    requests.filter(|request| has_disconnected(request, clients)).map(|request| request.connection).collect()
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! the keys that clients cache.
 //!
 //! The *driver* is the code that does the member's I/O, such as the server's event loop. A *trial* is the leader's
-//! tentative run of requests, before it logs the resulting writes. "Both ports" are `--listen`, whose clients are
-//! redirected to the leader, and the standalone port, whose clients stay at this member.
+//! tentative run of requests, before it logs the resulting writes. A member has two ports for clients. At `--listen`, a
+//! follower redirects clients to the leader. At the *standalone port*, it forwards their requests instead.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -17,8 +17,8 @@ use super::blocked::may_wait;
 use super::request::{ConnectionId, Packed, Submitted, packed};
 use crate::budget::Budget;
 
-/// The bytes of replies that a connection gets in one turn before its reads are paused. The server uses the `usual`
-/// value; tests may lower the limit as far as `least`.
+/// The bytes of replies that a connection gets in one turn before its reads are paused. Only the simulation lowers the
+/// limit from `usual`, as far as `least`.
 pub(crate) const REPLY_BYTES_PER_TURN: Budget = Budget { usual: 16 << 20, least: 512 };
 
 /// The paused requests. Their number is bounded by each connection's limit on unanswered requests.
@@ -29,7 +29,7 @@ pub(crate) struct Paused {
     pub max_turn_bytes: Option<usize>,
     queues: BTreeMap<ConnectionId, Vec<Packed>>,
     /// The bytes of each connection's replies in this turn. Counting begins only when all replies together reach a
-    /// sixteenth of [`REPLY_BYTES_PER_TURN`], so an ordinary turn pays nothing for it.
+    /// sixteenth of [`REPLY_BYTES_PER_TURN`], so that an ordinary turn does not have to update this map.
     produced: BTreeMap<ConnectionId, usize>,
     /// The connections for whose replies the driver has no more room.
     full: BTreeSet<ConnectionId>,
@@ -45,7 +45,7 @@ impl Paused {
         self.queues.keys().copied()
     }
 
-    /// The number of requests.
+    /// The number of paused requests.
     pub(crate) fn len(&self) -> usize {
         self.queues.values().map(Vec::len).sum()
     }
@@ -72,7 +72,8 @@ impl Paused {
         self.queues.remove(&connection).unwrap_or_default()
     }
 
-    /// Records a reply that has raised the bytes of this turn's replies from `before` to `after`.
+    /// Counts a reply for the connection `to`. `before` and `after` are the total bytes of this turn's replies without
+    /// and with that reply.
     #[inline]
     pub(super) fn note_reply(&mut self, to: ConnectionId, before: usize, after: usize) {
         if after >= REPLY_BYTES_PER_TURN.get() / 16 {

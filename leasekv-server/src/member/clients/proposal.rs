@@ -1,7 +1,7 @@
 //! A *proposal* is a batch of client requests that the leader puts into one log entry.
 //!
-//! Only the writes are stored in the entry. The reads wait for it, so that each request runs in the order of its
-//! arrival.
+//! Only the writes are stored in the entry. The reads wait until the entry is applied, so that all requests run in the
+//! order of their arrival.
 //!
 //! Some requests are *expensive*: they can take far more time or memory than their size shows, as a script can. The
 //! leader runs a proposal with such a request tentatively, in a *trial*, and logs the resulting writes instead of the
@@ -20,14 +20,14 @@ use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::{Args, Spec, pack, unpack};
 
 /// An upper bound on the memory overhead of storing one argument of a write as a key or an element.
-const BYTES_PER_WORD: usize = 128;
+const ARGUMENT_OVERHEAD_BYTES: usize = 128;
 
-/// The cost of some writes in log space and memory.
+/// The cost of a group of writes, in log space and memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
     /// The encoded size of the writes, plus the padding that `SETRANGE` may add.
     pub bytes: usize,
-    /// As in [`Proposal::growth`].
+    /// An upper bound on the memory that the writes add to the keyspace, as in [`Proposal::growth`].
     pub growth: usize,
     pub is_expensive: bool,
 }
@@ -40,7 +40,7 @@ impl Load {
 
     /// Like [`of_write`](Self::of_write), if `bytes` already includes the padding.
     pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
-        Load { bytes, growth: bytes + args.len() * BYTES_PER_WORD, is_expensive: spec.is_costly(args) }
+        Load { bytes, growth: bytes + args.len() * ARGUMENT_OVERHEAD_BYTES, is_expensive: spec.is_costly(args) }
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Proposal {
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
     /// The most padding, in bytes, that this proposal's `SETRANGE` commands can add by writing past the end of a value.
-    pub gap_bytes: usize,
+    pub padding_bytes: usize,
     /// An upper bound on the memory that the writes add to the keyspace, in bytes. The growth from an expensive
     /// request, such as a script, is unknown until its trial, and so is not included before that.
     pub growth: usize,
@@ -81,8 +81,9 @@ pub(crate) struct Proposal {
 #[derive(Debug, Default)]
 pub(crate) struct TriedReplies {
     pub replies: Replies,
-    /// The blocking requests, each with the reply that it gets unless it has to wait for data. A blocking request is
-    /// always the last submitted one of its connection, so these replies can follow all the others.
+    /// The blocking requests, each with the reply that it gets unless it has to wait for data. The server submits no
+    /// request after a blocking request of the same connection, so these replies can be sent after all those in
+    /// `replies`.
     pub blocking: Vec<(Submitted, BlockingRequest, Vec<u8>)>,
     /// The requests that matter to `CLIENT TRACKING` or `MONITOR`.
     pub observed: Vec<Tried>,
@@ -95,7 +96,7 @@ impl Proposal {
 
     /// The encoded size of the requests, plus the padding that `SETRANGE` may add.
     pub(crate) fn bytes(&self) -> usize {
-        self.writes.len() + self.reads.len() + self.gap_bytes
+        self.writes.len() + self.reads.len() + self.padding_bytes
     }
 
     pub(crate) fn load(&self) -> Load {
@@ -104,11 +105,11 @@ impl Proposal {
 
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]]) {
         let before = self.bytes();
-        self.gap_bytes += padding_bytes(request.spec, args);
+        self.padding_bytes += padding_bytes(request.spec, args);
         match request.is_write() {
             true => {
                 pack(args, &mut self.writes);
-                self.growth += self.bytes() - before + args.len() * BYTES_PER_WORD;
+                self.growth += self.bytes() - before + args.len() * ARGUMENT_OVERHEAD_BYTES;
             }
             false => pack(args, &mut self.reads),
         }

@@ -13,7 +13,7 @@ use crate::budget::Budget;
 use crate::buffer;
 use crate::redis::{Error, Protocol, Reply};
 
-/// A reply of up to this many bytes is passed on even if the memory for replies is used up.
+/// A reply of up to this many bytes is normally still sent when the memory limit for buffered replies is exceeded.
 pub const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
 const LONG_REPLY_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
@@ -52,7 +52,8 @@ pub(crate) enum Delivery<'a> {
     Flooded,
 }
 
-/// One outcome in [`Replies`]. A number is the length of a reply in the shared buffer.
+/// One outcome or invalidation in [`Replies`]. `Reply` and `Redirect` hold the length of their bytes in the shared
+/// buffer.
 #[derive(Clone, Debug)]
 enum Slot {
     Reply(usize),
@@ -83,8 +84,9 @@ impl Replies {
         if length < LONG_REPLY_BYTES.get() {
             return self.slots.push((to, Slot::Reply(length)));
         }
-        // The shared buffer now holds the earlier replies and this long one. Copy out whichever part is shorter, and
-        // leave the buffer to the other. But if the long reply would get a mostly unused buffer, copy it anyway.
+        // The shared buffer now holds the earlier replies and this long one. Copy the shorter of these two parts to a
+        // new buffer, and let the longer part keep the old buffer. The exception is an old buffer of over four times
+        // the long reply's size: the long reply is then copied, so that it does not hold that much unused memory.
         let long = match start > length || self.shared.capacity() > 4 * length {
             true => {
                 let long = self.shared[start..].to_vec();
@@ -113,10 +115,10 @@ impl Replies {
         write: impl FnOnce(&mut Reply<'_>),
     ) {
         let is_full = self.bytes() > max_bytes;
-        let is_repeated = is_full && self.slots.last().is_some_and(|(last, _)| *last == to);
+        let follows_same_connection = is_full && self.slots.last().is_some_and(|(last, _)| *last == to);
         self.add(to, protocol, write);
-        let is_too_much = |reply: &[u8]| is_repeated || reply.len() > SHORT_REPLY_BYTES;
-        if is_full && self.withhold(is_too_much) {
+        let must_drop = |reply: &[u8]| follows_same_connection || reply.len() > SHORT_REPLY_BYTES;
+        if is_full && self.withhold(must_drop) {
             self.flooded.insert(to);
             self.close(to);
         }
@@ -164,7 +166,7 @@ impl Replies {
         is_withheld
     }
 
-    /// Adds all of `later`.
+    /// Appends the replies in `later`.
     pub(crate) fn append(&mut self, mut later: Replies) {
         buffer::append(&mut self.shared, later.shared);
         self.long_bytes += later.long_bytes;
@@ -205,7 +207,7 @@ impl Replies {
         });
     }
 
-    /// Like [`drain`](Self::drain), with the invalidations.
+    /// Like [`drain`](Self::drain), but also passes on the invalidations and [`Delivery::Flooded`].
     pub(crate) fn drain_all(&mut self, mut give: impl FnMut(ConnectionId, Delivery<'_>)) {
         let mut rest = &self.shared[..];
         let mut next = |length| rest.split_off(..length).expect("the buffer holds the bytes of every slot");

@@ -60,7 +60,7 @@ pub(crate) enum Viewers {
     Operators,
 }
 
-/// What the driver wants to know about a request, besides its reply.
+/// What must be recorded about a request for `CLIENT TRACKING` and `MONITOR`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Interest {
     /// Whether the request's client has `CLIENT TRACKING` on.
@@ -85,7 +85,7 @@ impl Interest {
     }
 }
 
-/// A [`Request`] with its [`Interest`], as a member keeps it.
+/// A [`Request`] that the driver has submitted to the member, with the further details that the member keeps about it.
 #[derive(Clone, Debug)]
 pub(crate) struct Submitted {
     pub connection: ConnectionId,

@@ -8,9 +8,10 @@
 //! - If the entry commits, the client gets the reply.
 //! - If a later leader replaces the entry, the pop never happened, and the client returns to its position in the queue.
 //!
-//! If the connection were closed while the result is unknown, the pop could still commit, and the element would be
-//! lost. So when a leader without a majority disconnects its other clients, this connection stays open, for up to
-//! [`SERVED_TIMEOUT`]. A client with `CLIENT TRACKING` is still disconnected as usual, because its cache may be stale.
+//! If the connection were closed before the entry is committed or replaced, the pop could still commit, and the element
+//! would be lost. So when a leader without a majority disconnects its other clients, this connection stays open, for up
+//! to [`SERVED_TIMEOUT`]. A client with `CLIENT TRACKING` is still disconnected as usual, because its cache may be
+//! stale.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -86,9 +87,9 @@ impl Served {
         unlogged.for_each(|(.., index)| *index = Some(last.index));
     }
 
-    /// Removes the oldest pop if applying the entry `applied` has decided its result. The flag is `true` if the pop has
-    /// committed, that is, if `applied` is the last entry of the pop's outcome. It is `false` if a later leader has
-    /// replaced that entry.
+    /// Removes the oldest pop if its result is known now that the entry `applied` is applied. The flag is `true` if the
+    /// pop has committed, that is, if `applied` is the last entry of the pop's outcome. It is `false` if a later leader
+    /// has replaced that entry.
     pub(super) fn take_settled(&mut self, applied: LogId) -> Option<(Pop, bool)> {
         // Terms never decrease along the log. So once an entry of a later term is applied, the pop's entry can no
         // longer commit, whatever its index.

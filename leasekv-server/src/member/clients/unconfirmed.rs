@@ -1,7 +1,7 @@
 //! The queue of reads that wait until a quorum has confirmed that this member still leads.
 //!
 //! A leader without a lease gets that confirmation from a *round* of heartbeats, as in Raft's ReadIndex. Later requests
-//! of the same connections, also writes, wait in this queue too, so that they keep their order.
+//! of the same connections, including writes, wait in this queue too, so that they keep their order.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -22,6 +22,7 @@ pub(super) struct Unconfirmed {
     latest_arrival: Option<Time>,
 }
 
+/// The encoded size of a write, plus the padding that `SETRANGE` may add; 0 for a read.
 fn write_bytes((request, packed): &Packed) -> usize {
     let args = request.is_write().then(|| unpack(packed).expect("this process packed the request").0);
     args.map_or(0, |args| Load::of_write(request.spec, &args, packed.len()).bytes)

@@ -37,9 +37,9 @@ pub(super) enum State {
     Checking,
     /// A new pop that is going through the log as a write.
     Running {
-        /// Shows whether the pop has been put into the log yet. This is the value that the counter `log_epoch` of
-        /// [`Blocked`](super::blocked::Blocked) had when the pop was admitted. The leader increments that counter each
-        /// time it has logged all pending requests. `None` if there was no element for the pop.
+        /// The value of the counter `log_epoch` of [`Blocked`](super::blocked::Blocked) when the pop was admitted;
+        /// `None` if there was no element for the pop. The leader increments that counter each time it has logged all
+        /// pending requests. So the pop is in the log once the counter exceeds this value.
         admission_epoch: Option<u64>,
     },
     /// The waiter is in the queue at each of its keys.
@@ -130,7 +130,7 @@ pub(super) struct Waiter {
     pub since: Index,
 }
 
-/// The data that is available to a waiter in its keys.
+/// How much data a waiter's keys have for it.
 pub(super) struct Supply {
     /// An upper bound on the number of requests like this one that could be served now.
     pub count: usize,
@@ -148,6 +148,8 @@ impl Waiter {
         self.wait.keys.iter().map(move |key| (*key, self.queue, position))
     }
 
+    /// Computes how much data the waiter's keys have now. Returns an error if the request has become invalid, for
+    /// example because its consumer group was deleted.
     pub(super) fn supply(&self, keyspace: &Keyspace) -> Result<Supply, Error> {
         let (args, _) = unpack(&self.wait.request).expect("this process packed the request");
         let narrowed = keyspace.narrowed(self.request.spec, &args, !self.state.is_making_way());
@@ -186,7 +188,7 @@ impl std::ops::Index<Position> for Waiters {
     }
 }
 
-/// Changes.
+/// Adding, changing and removing waiters.
 impl Waiters {
     /// Adds a request as [`State::Arrived`]. Its connection must have no other waiter.
     pub(super) fn add(&mut self, request: Submitted, since: Index) {
@@ -244,6 +246,7 @@ impl Waiters {
     }
 }
 
+/// Inserts `item` if `is_included` is set, and removes it otherwise.
 fn include<T: Ord>(index: &mut BTreeSet<T>, item: T, is_included: bool) {
     _ = if is_included { index.insert(item) } else { index.remove(&item) };
 }

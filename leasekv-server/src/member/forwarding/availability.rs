@@ -53,11 +53,11 @@ pub(super) struct Situation {
     /// The member's data is recent enough to open a closed port.
     pub is_fresh: bool,
     /// The member can serve clients, provided that it has a leader.
-    pub is_able: bool,
+    pub can_serve: bool,
     /// The member is a follower and cannot forward, because the log has not switched to version 5.
-    pub is_held_back: bool,
+    pub cannot_forward: bool,
     /// A request has waited too long for a commit.
-    pub is_stuck: bool,
+    pub has_stalled_request: bool,
     /// The member is degraded. See [`health`](crate::member::health).
     pub is_degraded: bool,
     /// The member has just resumed after a long freeze. See [`freezes`](super::freezes).
@@ -79,34 +79,43 @@ pub(crate) struct PortState {
     /// For how long in a row the member has had no leader, or has been unable to serve.
     unable_for: Duration,
     /// For how long in a row this follower has waited for log version 5. `None` once the port has left the state
-    /// `Starting`. Clients wait for the version only in a new cluster, because in an older one the upgrade may be a
-    /// long way off.
-    held_back_for: Option<Duration>,
+    /// `Starting`. So only the first clients after a start wait for the version: a new cluster switches at once, but an
+    /// existing cluster may not be upgraded for a long time.
+    version_awaited_for: Option<Duration>,
 }
 
 impl PortState {
     pub(crate) fn new(availability: Availability, now: Time) -> PortState {
-        PortState { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Some(Duration::ZERO) }
+        PortState {
+            availability,
+            last_turn: now,
+            unable_for: Duration::ZERO,
+            version_awaited_for: Some(Duration::ZERO),
+        }
     }
 
     /// Updates the port's state in a turn. Returns which connections must be closed, if any.
-    pub(super) fn update(&mut self, now: Time, seen: Situation) -> Option<Closing> {
-        // Cap the step: if this process was paused or busy, that time says nothing about the leader.
-        let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
-        let waited = self.held_back_for.filter(|_| self.availability == Availability::Starting);
-        self.held_back_for = waited.map(|time| if seen.is_held_back { time + step } else { Duration::ZERO });
-        let expects_switch = self.held_back_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
-        let must_close = seen.is_degraded || seen.must_close_after_freeze || seen.is_held_back && !expects_switch;
-        if self.availability == Availability::Closed && (must_close || !seen.has_leader || !seen.is_fresh) {
+    pub(super) fn update(&mut self, now: Time, situation: Situation) -> Option<Closing> {
+        // Limit the time that one turn adds to the timers. If this process was paused or busy, that time says nothing
+        // about the leader.
+        let elapsed = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
+        let waited = self.version_awaited_for.filter(|_| self.availability == Availability::Starting);
+        self.version_awaited_for =
+            waited.map(|time| if situation.cannot_forward { time + elapsed } else { Duration::ZERO });
+        let awaits_version = self.version_awaited_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
+        let must_close =
+            situation.is_degraded || situation.must_close_after_freeze || situation.cannot_forward && !awaits_version;
+        if self.availability == Availability::Closed && (must_close || !situation.has_leader || !situation.is_fresh) {
             return None;
         }
-        self.unable_for = if seen.has_leader && seen.is_able { Duration::ZERO } else { self.unable_for + step };
-        self.availability = if seen.is_able { Availability::Open } else { Availability::Starting };
+        self.unable_for =
+            if situation.has_leader && situation.can_serve { Duration::ZERO } else { self.unable_for + elapsed };
+        self.availability = if situation.can_serve { Availability::Open } else { Availability::Starting };
         if self.unable_for >= LEADERLESS_TIMEOUT || must_close {
             (self.availability, self.unable_for) = (Availability::Closed, Duration::ZERO);
             return Some(Closing::All);
         }
-        seen.is_stuck.then_some(Closing::Unanswered)
+        situation.has_stalled_request.then_some(Closing::Unanswered)
     }
 }
 
@@ -117,22 +126,22 @@ mod tests {
     const WORKING: Situation = Situation {
         has_leader: true,
         is_fresh: true,
-        is_able: true,
-        is_held_back: false,
-        is_stuck: false,
+        can_serve: true,
+        cannot_forward: false,
+        has_stalled_request: false,
         is_degraded: false,
         must_close_after_freeze: false,
     };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
-    const HELD_BACK: Situation = Situation { is_able: false, is_held_back: true, ..WORKING };
-    const OLD_ELECTION: Situation = Situation { is_able: false, ..LEADERLESS };
+    const CANNOT_FORWARD: Situation = Situation { can_serve: false, cannot_forward: true, ..WORKING };
+    const OLD_ELECTION: Situation = Situation { can_serve: false, ..LEADERLESS };
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
     fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
         let mut port = PortState::new(Availability::Starting, Time::ZERO);
-        let mut turn = |(second, seen)| {
+        let mut turn = |(second, situation)| {
             let now = Time::ZERO + Duration::from_secs(second);
-            Some((second, port.update(now, seen)?))
+            Some((second, port.update(now, situation)?))
         };
         (turns.into_iter().filter_map(&mut turn).collect(), port.availability)
     }
@@ -154,13 +163,13 @@ mod tests {
 
     #[test]
     fn a_follower_with_an_old_log_version_waits_briefly_and_then_stays_closed() {
-        let old = (1..=20).map(|second| (second, if second == 10 { OLD_ELECTION } else { HELD_BACK }));
+        let old = (1..=20).map(|second| (second, if second == 10 { OLD_ELECTION } else { CANNOT_FORWARD }));
         assert_eq!(play(old), (vec![(2, Closing::All)], Availability::Closed));
     }
 
     #[test]
     fn a_deposed_leader_with_an_old_log_version_closes_at_once_and_opens_after_the_switch() {
-        let deposed = [(1, WORKING), (2, OLD_ELECTION), (3, HELD_BACK)];
+        let deposed = [(1, WORKING), (2, OLD_ELECTION), (3, CANNOT_FORWARD)];
         assert_eq!(play(deposed), (vec![(3, Closing::All)], Availability::Closed));
         assert_eq!(play(deposed.into_iter().chain([(4, WORKING)])).1, Availability::Open);
     }
@@ -179,16 +188,16 @@ mod tests {
 
     #[test]
     fn requests_that_are_stuck_behind_a_leader_are_given_up() {
-        let stuck = (1..=15).map(|second| (second, Situation { is_stuck: second == 10, ..WORKING }));
+        let stuck = (1..=15).map(|second| (second, Situation { has_stalled_request: second == 10, ..WORKING }));
         assert_eq!(play(stuck), (vec![(10, Closing::Unanswered)], Availability::Open));
     }
 
     #[test]
     fn a_member_waits_five_seconds_in_a_row_for_a_leader_and_two_for_the_switch() {
-        for (seen, limit_ms) in [(LEADERLESS, 5_000), (HELD_BACK, 2_000)] {
+        for (situation, limit_ms) in [(LEADERLESS, 5_000), (CANNOT_FORWARD, 2_000)] {
             let mut port = PortState::new(Availability::Starting, Time::ZERO);
             let closed_ms =
-                (1..9_000).find(|ms| port.update(Time::from_epoch(Duration::from_millis(*ms)), seen).is_some());
+                (1..9_000).find(|ms| port.update(Time::from_epoch(Duration::from_millis(*ms)), situation).is_some());
             assert_eq!(closed_ms, Some(limit_ms));
         }
         let outages = (1..=20).map(|second| (second, if second % 5 == 0 { WORKING } else { LEADERLESS }));

@@ -11,20 +11,21 @@ pub(crate) struct Copies(pub(super) Vec<(Id, Index)>);
 
 impl Copies {
     /// The number of other members that are known to have the committed entry `index` on their disks. This is the
-    /// number of `reachable` members that are reported to have it. A committed entry is on a quorum of disks, so the
-    /// result is at least a quorum, less this member.
+    /// larger of two numbers: the `reachable` members that are reported to have the entry, and the other voters that
+    /// must have it because it is committed.
     pub(crate) fn elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool, core: &Core) -> usize {
         let (members, log) = (core.consensus.members(), core.consensus.log());
-        let counts = |(id, stored): &(Id, Index)| *stored >= index && members.is_peer(*id) && reachable(*id);
+        let has_copy = |(id, stored): &(Id, Index)| *stored >= index && members.is_peer(*id) && reachable(*id);
         let reported = match core.consensus.is_leader() {
-            true => core.consensus.match_indices().filter(counts).count(),
-            false => self.0.iter().copied().filter(counts).count(),
+            true => core.consensus.match_indices().filter(has_copy).count(),
+            false => self.0.iter().copied().filter(has_copy).count(),
         };
-        // A committed entry is on a quorum of disks. That is not relied on during a change of the voters, because the
-        // entry may have been committed by a smaller quorum.
-        let is_settled = log.configuration_index() <= log.commit_index() && !members.voters().is_empty();
-        let promised = if is_settled { members.quorum() - usize::from(members.is_voter(core.id())) } else { 0 };
-        reported.max(promised)
+        // A committed entry is on the disks of a quorum, which may include this member. Do not rely on that during a
+        // membership change, because the entry may have been committed by a smaller quorum.
+        let is_membership_stable = log.configuration_index() <= log.commit_index() && !members.voters().is_empty();
+        let guaranteed =
+            if is_membership_stable { members.quorum() - usize::from(members.is_voter(core.id())) } else { 0 };
+        reported.max(guaranteed)
     }
 
     /// The leader's response to a survey. Uncommitted entries are left out, because a later leader may replace them.

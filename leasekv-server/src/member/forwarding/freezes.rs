@@ -88,14 +88,16 @@ const TIME_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 struct Offset(i128);
 
 impl Offset {
-    fn between(log_ms: u64, own: Time) -> Offset {
-        Offset(i128::from(log_ms) - own.since_epoch().as_millis() as i128)
+    fn between(log_ms: u64, clock: Time) -> Offset {
+        Offset(i128::from(log_ms) - clock.since_epoch().as_millis() as i128)
     }
 
-    fn log_ms(self, own: Time) -> Option<u64> {
-        u64::try_from(self.0 + own.since_epoch().as_millis() as i128).ok()
+    /// The log time when this member's clock shows `clock`; `None` if it is out of range.
+    fn log_ms(self, clock: Time) -> Option<u64> {
+        u64::try_from(self.0 + clock.since_epoch().as_millis() as i128).ok()
     }
 
+    /// Whether this offset exceeds `other` by enough to prove a long freeze.
     fn is_far_above(self, other: Offset) -> bool {
         self.0 - other.0 >= LONG_GAIN_MS
     }
@@ -113,7 +115,8 @@ struct Estimate {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Freezes {
+/// Tracks the offset between the log time and this member's clock, and reports a jump of the offset as a freeze.
+pub(super) struct FreezeDetector {
     /// Whether a long freeze was detected since the last *turn* (iteration of the event loop) ended.
     pub has_detected_freeze: bool,
     estimate: Option<Estimate>,
@@ -123,15 +126,15 @@ pub(super) struct Freezes {
     /// The last estimate of an earlier term.
     former: Option<Estimate>,
     /// The serial number of the oldest unanswered request for the time, and when that request was sent.
-    asked: Option<(u64, Time)>,
+    pending_request: Option<(u64, Time)>,
     /// When the next request for the time is due.
-    ask_at: Time,
+    next_request_at: Time,
     /// The peers whose links are new, and may not carry client requests yet. The value is the serial number of the
     /// first request for the time since the link opened. The response to that request removes the peer.
     new_links: BTreeMap<Id, Option<u64>>,
 }
 
-impl Freezes {
+impl FreezeDetector {
     /// Updates the estimate from what this member knows locally. Call this in each turn.
     pub(super) fn note_turn(&mut self, core: &Core) {
         let consensus = &core.consensus;
@@ -141,7 +144,7 @@ impl Freezes {
             self.guess(if consensus.is_leader() { consensus.term() } else { Term(0) }, core.log_ms(), core.now());
         }
         if !is_time_settled(core) {
-            self.hurry();
+            self.make_time_request_due();
         } else if consensus.is_leader() {
             // The leader reads its own log time, which is like a round trip without delay.
             self.note_round_trip(consensus.term(), core.log_ms(), core.now(), core.now());
@@ -149,22 +152,24 @@ impl Freezes {
         }
     }
 
+    /// Sets the estimate from a log time that no established leader has confirmed.
     fn guess(&mut self, term: Term, log_ms: u64, now: Time) {
         self.estimate = Some(Estimate { offset: Offset::between(log_ms, now), term, since: now });
     }
 
     pub(super) fn note_link_opened(&mut self, peer: Id) {
         self.new_links.insert(peer, None);
-        self.hurry();
+        self.make_time_request_due();
     }
 
     /// Makes the next request for the time due at once.
-    pub(super) fn hurry(&mut self) {
-        self.ask_at = Time::ZERO;
+    pub(super) fn make_time_request_due(&mut self) {
+        self.next_request_at = Time::ZERO;
     }
 
-    /// Whether client requests may be forwarded to `leader`. They may not while they could be left over from before a
-    /// long freeze: after one was detected, or while a new link is still unchecked.
+    /// Whether client requests may be forwarded to `leader`. That is forbidden while the requests could be from before
+    /// a long freeze, which is so in two cases: a freeze has just been detected, or the link is new and the leader has
+    /// not answered a request for the time since it opened.
     pub(super) fn may_send_to(&self, leader: Id, core: &Core) -> bool {
         !self.must_close(core) && !self.new_links.contains_key(&leader)
     }
@@ -178,7 +183,7 @@ impl Freezes {
 
     /// Uses the times that peers have reported in their handshakes.
     pub(super) fn note_reports(&mut self, peers: &Peers) {
-        peers.wall_clocks_of_empty().for_each(|(unix_ms, at)| self.note_founder(unix_ms, at));
+        peers.wall_clocks_of_empty().for_each(|(unix_ms, at)| self.note_peer_wall_clock(unix_ms, at));
         for (report, at) in peers.time_reports() {
             if let TimeReport::Counted { term, ms } = report {
                 self.note_time(Term(term), ms, at);
@@ -189,7 +194,7 @@ impl Freezes {
     /// In a new cluster, raises this member's initial guess of the offset to match the wall clock of a peer without a
     /// log. The log's time starts at the wall clock of the first leader, which may be any peer without a log. A guess
     /// that is too low would look like a freeze.
-    fn note_founder(&mut self, unix_ms: u64, at: Time) {
+    fn note_peer_wall_clock(&mut self, unix_ms: u64, at: Time) {
         if let Some(Estimate { offset, term: Term(0), .. }) = &mut self.estimate {
             *offset = Offset::between(unix_ms, at).max(*offset);
         }
@@ -204,7 +209,7 @@ impl Freezes {
         if self.estimate.is_some_and(|old| term >= old.term && at >= old.since && offset.is_far_above(old.offset)) {
             // Forget the pending request too. Its response may be from before the freeze, and would lower the estimate
             // again.
-            (self.has_detected_freeze, self.estimate, self.asked) =
+            (self.has_detected_freeze, self.estimate, self.pending_request) =
                 (true, Some(Estimate { offset, term, since: at }), None);
         }
     }
@@ -216,20 +221,20 @@ impl Freezes {
     }
 
     pub(super) fn is_time_request_due(&self, now: Time) -> bool {
-        self.ask_at <= now
+        self.next_request_at <= now
     }
 
     pub(super) fn note_time_request(&mut self, serial: u64, now: Time) {
-        self.asked.get_or_insert((serial, now));
+        self.pending_request.get_or_insert((serial, now));
         self.new_links.values_mut().for_each(|first| *first = first.or(Some(serial)));
-        self.ask_at = now + TIME_REQUEST_INTERVAL;
+        self.next_request_at = now + TIME_REQUEST_INTERVAL;
     }
 
     /// Handles the leader's response to the request `serial`. It also counts as the response to all earlier requests,
     /// because a leader answers only the latest of those that are waiting.
     pub(super) fn note_answer(&mut self, serial: u64, term: Term, log_ms: u64, now: Time) {
         self.new_links.retain(|_, first| first.is_none_or(|first| first > serial));
-        match self.asked.take_if(|(asked, _)| *asked <= serial) {
+        match self.pending_request.take_if(|(oldest, _)| *oldest <= serial) {
             Some((_, asked_at)) => self.note_round_trip(term, log_ms, asked_at, now),
             None => self.note_time(term, log_ms, now),
         }
@@ -270,7 +275,7 @@ mod tests {
     }
 
     /// These helpers take times in seconds, and return whether a freeze is detected.
-    impl Freezes {
+    impl FreezeDetector {
         fn answered(&mut self, asked: u64, arrived: u64, log: u64) -> bool {
             self.note_time_request(asked, at(asked));
             self.note_answer(asked, Term(1), log * 1_000, at(arrived));
@@ -285,7 +290,7 @@ mod tests {
 
     #[test]
     fn delays_neither_feign_a_freeze_nor_hide_one() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         assert!(!it.answered(0, 20, 100) && !it.reported(21, 121), "the answer was late");
         assert!(!it.answered(30, 50, 150), "the request was late");
         assert!(!it.reported(51, 154), "this peer lags");
@@ -294,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_new_link_waits_for_the_answer_to_a_new_time_request() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         it.note_time_request(1, at(1));
         it.note_link_opened(Id(2));
         it.note_time_request(2, at(1));
@@ -307,7 +312,7 @@ mod tests {
     /// If a round trip takes longer than the interval between requests, no response is ever for the latest request.
     #[test]
     fn further_time_requests_do_not_prolong_the_wait_of_a_new_link() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         it.note_link_opened(Id(2));
         it.note_time_request(1, at(1));
         it.note_time_request(2, at(2));
@@ -318,7 +323,7 @@ mod tests {
     #[test]
     fn a_gain_is_a_freeze_from_4200_ms_on() {
         for (gain_ms, is_freeze) in [(4_199, false), (4_200, true)] {
-            let mut it = Freezes::default();
+            let mut it = FreezeDetector::default();
             it.answered(0, 0, 100);
             it.note_time(Term(1), 100_000 + gain_ms, at(0));
             assert_eq!(it.has_detected_freeze, is_freeze);
@@ -327,7 +332,7 @@ mod tests {
 
     #[test]
     fn the_former_terms_time_counts_only_for_a_member_that_has_missed_the_election() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         it.guess(Term(0), 100_000, at(0));
         it.answered(0, 0, 100);
         assert_eq!(it.former_time(at(1)), None, "a guess is not passed on");
@@ -339,7 +344,7 @@ mod tests {
 
     #[test]
     fn each_election_replaces_the_former_terms_time() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         it.answered(0, 0, 100);
         let elections = [(2, 90_000), (5, 80_000), (4, 70_000), (6, 60_000)];
         let former = elections.map(|(term, log_ms)| {
@@ -352,33 +357,33 @@ mod tests {
     #[test]
     fn a_new_clusters_member_expects_the_highest_wall_clock() {
         for (log, is_freeze) in [(164, false), (165, true)] {
-            let mut it = Freezes::default();
+            let mut it = FreezeDetector::default();
             it.guess(Term(0), 100_000, at(0));
             for unix_ms in [160_000, 50_000] {
-                it.note_founder(unix_ms, at(0));
+                it.note_peer_wall_clock(unix_ms, at(0));
             }
             assert_eq!(it.answered(0, 0, log), is_freeze);
-            it.note_founder(170_000, at(0));
+            it.note_peer_wall_clock(170_000, at(0));
             assert!(it.reported(0, 170), "later, wall clocks hide nothing");
         }
     }
 
     #[test]
     fn a_low_guess_and_a_late_answer_feign_no_freeze() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         it.guess(Term(0), 80_000, at(0));
         assert!(!it.answered(0, 20, 100) && !it.answered(21, 21, 121));
     }
 
     #[test]
     fn short_pauses_do_not_add_up() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         assert!((0..10).all(|second| !it.answered(second, second, 5 * second)));
     }
 
     #[test]
     fn a_freeze_is_noticed_once_despite_an_old_answer() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         it.answered(0, 0, 100);
         it.note_time_request(1, at(1));
         assert!(it.reported(1, 111));
@@ -388,7 +393,7 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_leader_neither_feigns_a_freeze_nor_hides_one() {
-        let mut it = Freezes::default();
+        let mut it = FreezeDetector::default();
         assert!(!it.answered(0, 0, 100) && !it.answered(60, 60, 101) && !it.reported(0, 100));
         assert!(it.reported(61, 108));
     }

@@ -55,7 +55,7 @@ use crate::redis::{Kind, Spec, find, find_write, pack, unpack};
 use leasekv::consensus::{Index, Term};
 use leasekv::id::Id;
 
-/// While the waiting parcels have more bytes than this, further ones are dropped. Their origins send them again.
+/// While the waiting parcels take more bytes than this, new parcels are dropped. Their origins send them again later.
 const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
 /// The most bytes of [`Accesses`] that are reported to the origins after one trial. These list the keys that a script
 /// has used, which the origin needs for client-side caching.
@@ -63,13 +63,13 @@ const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
 
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
-struct Accepted {
+struct AcceptedParcel {
     /// The ticket of the first request that is not in the log yet.
     next: Ticket,
     items: VecDeque<Item>,
     writes: Vec<u8>,
     /// How many bytes at the start of `writes` are already in the log.
-    logged: usize,
+    logged_bytes: usize,
     /// The size of the whole parcel, the memory that it may add, and whether it has an expensive request such as a
     /// script.
     load: Load,
@@ -83,7 +83,7 @@ struct Accepted {
 #[derive(Debug)]
 struct Queue {
     from: Id,
-    parcels: VecDeque<Accepted>,
+    parcels: VecDeque<AcceptedParcel>,
 }
 
 /// The forwarded requests and ReadIndex requests that wait at the leader. They are dropped when its term ends.
@@ -91,25 +91,24 @@ struct Queue {
 pub(crate) struct Inbox {
     /// The term in which this member leads; `None` if it does not.
     pub(super) term: Option<Term>,
-    /// The number of accepted requests in each run.
+    /// The number of accepted requests in each run, by the run's ID.
     accepted: BTreeMap<u64, u64>,
     /// The origins' queues, in round-robin order.
     queues: VecDeque<Queue>,
     bytes: usize,
-    /// The slow origins.
-    slow: BTreeSet<Id>,
+    slow_origins: BTreeSet<Id>,
     /// Whether the direct requests count as slow.
     is_direct_slow: bool,
-    /// Whether the last entry had slow requests.
-    was_slow: bool,
+    /// Whether the requests of some source took [`WORK_PER_TURN`] or longer in the last entry.
+    last_entry_was_slow: bool,
     pub(super) read_index_requests: ReadIndexRequests,
     /// The last commit index that was sent to the other members.
     announced: Index,
     /// Whether the last entry contained parcels. If so, the direct requests go first when there is no room for both.
-    had_turn: bool,
+    last_entry_had_parcels: bool,
     /// Whether a slow origin has been served since the last entry with slow direct requests. If so, slow direct
     /// requests go next.
-    had_slow_turn: bool,
+    slow_parcels_went_last: bool,
     /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
     /// The contents of the next [`Appendix::Accesses`] for each member.
@@ -118,9 +117,9 @@ pub(crate) struct Inbox {
     access_bytes: usize,
     /// This member's ID, while one of its own forwarded requests needs a record of the commands that scripts call, for
     /// `MONITOR` or client-side caching. The leader is the origin for its own clients.
-    pub(super) observed: Option<Id>,
-    /// The commands that were recorded because of `observed`. They are passed to this member's `Origin` at the end of
-    /// the iteration of the event loop.
+    pub(super) recorded_origin: Option<Id>,
+    /// The commands that were recorded because of `recorded_origin`. They are passed to this member's `Origin` at the
+    /// end of the iteration of the event loop.
     pub(super) calls: Vec<(Ticket, Calls)>,
 }
 
@@ -154,7 +153,7 @@ impl Inbox {
         if !is_of_term || !is_next || items.is_empty() || self.bytes > MAX_BYTES.get() {
             return;
         }
-        let Some(load) = measure(&items, &writes) else {
+        let Some(load) = check_and_measure(&items, &writes) else {
             return warn!("ignoring invalid requests from member {from}");
         };
         self.accepted.insert(run, first + items.len() as u64);
@@ -165,7 +164,7 @@ impl Inbox {
             Some(Appendix::Tracked(tracked)) => (tracked, BTreeMap::new()),
             Some(Appendix::Accesses(_)) | None => Default::default(),
         };
-        let parcel = Accepted { next, items: items.into(), writes, logged: 0, load, tracked, requesters };
+        let parcel = AcceptedParcel { next, items: items.into(), writes, logged_bytes: 0, load, tracked, requesters };
         match self.queues.iter_mut().find(|queue| queue.from == from) {
             Some(queue) => queue.parcels.push_back(parcel),
             None => self.queues.push_back(Queue { from, parcels: [parcel].into() }),
@@ -175,14 +174,14 @@ impl Inbox {
     /// Drops the requests that are not in the log yet, for each origin that may have crashed. They count as lost in
     /// transit, so an origin that is still alive is asked to resend them when it next reports how many requests it has
     /// sent.
-    pub(crate) fn drop_parcels(&mut self, may_have_ended: impl Fn(Id) -> bool) {
-        for queue in self.queues.iter().filter(|queue| may_have_ended(queue.from)) {
+    pub(crate) fn drop_parcels(&mut self, may_have_crashed: impl Fn(Id) -> bool) {
+        for queue in self.queues.iter().filter(|queue| may_have_crashed(queue.from)) {
             for parcel in queue.parcels.iter().rev() {
                 self.accepted.insert(parcel.next.run, parcel.next.number);
                 self.bytes -= parcel.load.bytes;
             }
         }
-        self.queues.retain(|queue| !may_have_ended(queue.from));
+        self.queues.retain(|queue| !may_have_crashed(queue.from));
     }
 
     /// Records `commit` as announced. Returns `true` if this member leads, and has yet to send that index to the
@@ -191,59 +190,62 @@ impl Inbox {
         self.term.is_some() && std::mem::replace(&mut self.announced, commit) < commit
     }
 
-    /// Whether the next entry is for slow requests. If both slow and quick requests are waiting, the two classes
-    /// alternate. `has_own` means that direct requests are waiting.
-    pub(crate) fn is_slow_turn(&self, has_own: bool) -> bool {
+    /// Whether the next entry is reserved for slow requests. If both slow and quick requests are waiting, the two
+    /// classes alternate. `has_direct` means that direct requests are waiting.
+    pub(crate) fn is_slow_turn(&self, has_direct: bool) -> bool {
         let is_waiting =
-            |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
-        is_waiting(true) && !(self.was_slow && is_waiting(false))
+            |is_slow| self.queues_of(is_slow).next().is_some() || has_direct && self.is_direct_slow == is_slow;
+        is_waiting(true) && !(self.last_entry_was_slow && is_waiting(false))
     }
 
     /// The queues of the slow origins, or those of the others.
     fn queues_of(&self, is_slow: bool) -> impl Iterator<Item = &Queue> {
-        self.queues.iter().filter(move |queue| self.slow.contains(&queue.from) == is_slow)
+        self.queues.iter().filter(move |queue| self.slow_origins.contains(&queue.from) == is_slow)
     }
 
-    /// Decides what the next entry contains. `own_bytes` is the size of the waiting direct requests.
+    /// Decides what the next entry contains. `direct_bytes` is the size of the waiting direct requests.
     ///
-    /// Returns whether the entry contains the direct requests, the number of parcels in it, and the load of those
-    /// parcels. If there is no room for both direct requests and parcels, they alternate.
-    pub(crate) fn plan(&self, own_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
-        let is_slow = self.is_slow_turn(own_bytes > 0);
+    /// Returns three values: whether the entry takes the direct requests (`true` if none are waiting), how many parcels
+    /// it takes, and the total size and cost of those parcels. If there is no room for both direct requests and
+    /// parcels, they alternate.
+    pub(crate) fn plan(&self, direct_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
+        let is_slow = self.is_slow_turn(direct_bytes > 0);
         let mut parcels = self.queues_of(is_slow).flat_map(|queue| &queue.parcels).peekable();
-        // The direct requests may go now in three cases: no parcel of this class waits, the parcels had the last entry,
-        // or the class is quick and both fit into the entry.
-        let is_due = parcels.peek().is_none_or(|next| match is_slow {
-            true => self.had_slow_turn,
-            false => self.had_turn || own_bytes + next.load.bytes <= entry_bytes,
+        // An entry has either slow or quick requests. Direct requests of the entry's class may go now in three cases:
+        // - No parcel of that class is waiting.
+        // - Parcels of that class went last.
+        // - The class is quick, and the next parcel fits into the entry too.
+        let is_direct_due = parcels.peek().is_none_or(|next| match is_slow {
+            true => self.slow_parcels_went_last,
+            false => self.last_entry_had_parcels || direct_bytes + next.load.bytes <= entry_bytes,
         });
-        let has_own = own_bytes == 0 || self.is_direct_slow == is_slow && is_due;
-        let taken = if has_own { own_bytes } else { 0 };
+        let has_direct = direct_bytes == 0 || self.is_direct_slow == is_slow && is_direct_due;
+        let used_bytes = if has_direct { direct_bytes } else { 0 };
         let (mut count, mut load) = (0, Load::default());
         // Slow direct requests get an entry to themselves. An otherwise empty entry takes one parcel of any size.
-        for parcel in parcels.take_while(|_| taken == 0 || !is_slow) {
-            if taken + load.bytes + parcel.load.bytes > entry_bytes && (taken > 0 || count > 0) {
+        for parcel in parcels.take_while(|_| used_bytes == 0 || !is_slow) {
+            if used_bytes + load.bytes + parcel.load.bytes > entry_bytes && (used_bytes > 0 || count > 0) {
                 break;
             }
             (count, load) = (count + 1, load + parcel.load);
         }
-        (has_own, count, load)
+        (has_direct, count, load)
     }
 
-    /// Whether the parcels of the next entry are those of slow origins, provided that it has any.
+    /// If the next entry has parcels, whether they come from slow origins.
     fn has_slow_parcels_next(&self) -> bool {
-        self.queues_of(true).next().is_some() && (!self.was_slow || self.queues_of(false).next().is_none())
+        self.queues_of(true).next().is_some() && (!self.last_entry_was_slow || self.queues_of(false).next().is_none())
     }
 
     /// The writes in the `count` parcels of the [plan](Self::plan).
     pub(crate) fn planned_writes(&self, count: usize) -> impl Iterator<Item = &[u8]> {
         let parcels = self.queues_of(self.has_slow_parcels_next()).flat_map(|queue| &queue.parcels);
-        parcels.take(count).map(|parcel| &parcel.writes[parcel.logged..])
+        parcels.take(count).map(|parcel| &parcel.writes[parcel.logged_bytes..])
     }
 
     /// Removes and returns the next queue in round-robin order, among the slow origins or among the quick ones.
     fn take_queue(&mut self, is_slow: bool) -> Queue {
-        let position = self.queues.iter().position(|queue| self.slow.contains(&queue.from) == is_slow);
+        let position = self.queues.iter().position(|queue| self.slow_origins.contains(&queue.from) == is_slow);
         position.and_then(|at| self.queues.remove(at)).expect("the parcels were counted")
     }
 
@@ -251,10 +253,10 @@ impl Inbox {
     /// taken, which decides whether the origin counts as slow.
     fn put_back(&mut self, queue: Queue, work: Duration) {
         if work >= WORK_PER_TURN {
-            self.slow.insert(queue.from);
-            self.was_slow = true;
+            self.slow_origins.insert(queue.from);
+            self.last_entry_was_slow = true;
         } else {
-            self.slow.remove(&queue.from);
+            self.slow_origins.remove(&queue.from);
         }
         if !queue.parcels.is_empty() {
             self.queues.push_back(queue);
@@ -264,16 +266,16 @@ impl Inbox {
     /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry that needs no trial.
     pub(crate) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
         let is_slow = self.has_slow_parcels_next();
-        // An entry without parcels holds only direct requests. They needed no trial, so they no longer count as slow.
-        // The exception is an entry without writes right after a slow one, which does not show that the direct requests
-        // have become quick.
-        self.is_direct_slow &= count > 0 || self.was_slow && to.is_empty();
+        // An entry without parcels holds only direct requests. These needed no trial, so direct requests stop counting
+        // as slow. There is one exception: if the entry has no writes and directly follows a slow entry, it is no
+        // evidence that the direct requests have become quick.
+        self.is_direct_slow &= count > 0 || self.last_entry_was_slow && to.is_empty();
         self.note_entry(count, is_slow);
         while count > 0 {
             let mut queue = self.take_queue(is_slow);
             for parcel in queue.parcels.drain(..count.min(queue.parcels.len())) {
                 Mark::Place(parcel.next, parcel.items.len() as u64).encode(|words| pack(words, to));
-                to.extend_from_slice(&parcel.writes[parcel.logged..]);
+                to.extend_from_slice(&parcel.writes[parcel.logged_bytes..]);
                 self.bytes -= parcel.load.bytes;
                 count -= 1;
             }
@@ -283,15 +285,15 @@ impl Inbox {
 
     /// Records that an entry with `count` parcels is being created. `is_slow` means that they are from slow origins.
     fn note_entry(&mut self, count: usize, is_slow: bool) {
-        (self.had_turn, self.was_slow) = (count > 0, false);
-        self.had_slow_turn |= is_slow && count > 0;
+        (self.last_entry_had_parcels, self.last_entry_was_slow) = (count > 0, false);
+        self.slow_parcels_went_last |= is_slow && count > 0;
     }
 
     /// Runs the requests in the `count` parcels of the [plan](Self::plan) in a trial. Stops early when the trial's
     /// outcome reaches `entry_bytes`, or the requests have taken [`WORK_PER_TURN`].
     ///
-    /// - `own_work`: the time that direct requests have taken in this trial; `None` if it has none. If they have used
-    ///   up the time, no parcel is run.
+    /// - `direct_work`: the time that direct requests have taken in this trial; `None` if it has none. If they have
+    ///   used up the time, no parcel is run.
     /// - `work`: returns the time since this call began.
     /// - `after_each`: is called after each request, to serve the blocked clients for which the request has added data.
     pub(crate) fn try_parcels(
@@ -299,15 +301,16 @@ impl Inbox {
         mut count: usize,
         trial: &mut Trial<'_>,
         entry_bytes: usize,
-        own_work: Option<Duration>,
+        direct_work: Option<Duration>,
         work: impl Fn() -> Duration,
         mut after_each: impl FnMut(&mut Trial<'_>),
     ) {
         let is_slow = self.has_slow_parcels_next();
-        if let Some(own_work) = own_work {
-            self.is_direct_slow = own_work >= WORK_PER_TURN;
+        if let Some(direct_work) = direct_work {
+            self.is_direct_slow = direct_work >= WORK_PER_TURN;
             if self.is_direct_slow {
-                (self.had_turn, self.had_slow_turn, self.was_slow) = (false, false, true);
+                (self.last_entry_had_parcels, self.slow_parcels_went_last, self.last_entry_was_slow) =
+                    (false, false, true);
                 return;
             }
         }
@@ -320,7 +323,7 @@ impl Inbox {
                 && let Some(parcel) = queue.parcels.front_mut()
             {
                 if tried_in_parcel % PREFETCHED_REQUESTS == 0 {
-                    let next = unpack_all(&parcel.writes[parcel.logged..]).take(PREFETCHED_REQUESTS);
+                    let next = unpack_all(&parcel.writes[parcel.logged_bytes..]).take(PREFETCHED_REQUESTS);
                     let next = next.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args)));
                     trial.keyspace().prefetch_requests(next);
                 }
@@ -341,17 +344,18 @@ impl Inbox {
         }
     }
 
-    /// Runs the next request of a parcel of the origin `from`.
-    fn try_request(&mut self, from: Id, parcel: &mut Accepted, trial: &mut Trial<'_>) {
+    /// Runs the next request of `parcel` in the trial, and records its duration and, if needed, its scripts' calls for
+    /// the origin `from`. A placeholder, which stands for a request that only needs a log position, just gets a mark.
+    fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>) {
         let ticket = parcel.next;
         parcel.next.number += 1;
         let Some(protocol) = parcel.items.pop_front().expect("a queued parcel has a request").protocol() else {
             return trial.mark(Mark::Place(ticket, 1));
         };
-        let (args, rest) = unpack(&parcel.writes[parcel.logged..]).expect("the parcel was checked");
+        let (args, rest) = unpack(&parcel.writes[parcel.logged_bytes..]).expect("the parcel was checked");
         let spec = spec_of(&args).expect("the parcel was checked");
         let started = trial.keyspace().statistics().now();
-        let is_observed = self.observed == Some(from);
+        let is_observed = self.recorded_origin == Some(from);
         let is_recorded = is_observed || parcel.tracked.binary_search(&ticket.number).is_ok();
         is_recorded.then(|| trial.keyspace().record_calls());
         trial.forwarded_as(parcel.requesters.remove(&ticket.number).map(Arc::new), ticket, spec, &args, protocol);
@@ -364,11 +368,11 @@ impl Inbox {
         if !took.is_zero() {
             self.durations.entry(from).or_default().push((ticket.run, ticket.number, took));
         }
-        parcel.logged = parcel.writes.len() - rest.len();
+        parcel.logged_bytes = parcel.writes.len() - rest.len();
     }
 
-    /// Queues a report to an origin of the keys that a request has used. The report is dropped if it exceeds the limit.
-    /// The origin then assumes that the request has read all keys.
+    /// Queues a report to an origin of the keys that a request has used. The report is dropped if this trial's reports
+    /// would exceed [`MAX_ACCESS_BYTES`]. The origin then assumes that the request has read all keys.
     fn report_accesses(&mut self, to: Id, ticket: Ticket, accesses: Accesses) {
         let bytes = self.access_bytes + accesses.bytes();
         if bytes <= MAX_ACCESS_BYTES.get() {
@@ -378,8 +382,8 @@ impl Inbox {
     }
 }
 
-/// Checks the contents of a parcel, and returns their load. `None` if they are invalid.
-fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
+/// Checks the contents of a parcel, and returns their cost in log space and memory. `None` if they are invalid.
+fn check_and_measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
     let mut load = Load { bytes: items.len(), ..Load::default() };
     for _ in items.iter().filter(|item| **item != Item::Placeholder) {
         let (args, rest) = unpack(writes).ok()?;
@@ -454,10 +458,10 @@ mod tests {
         let mut inbox = Inbox::new(Some(Term(3)));
         (0..3).for_each(|number| inbox.accept(Id(2), parcel(3, 2 * number, "incr a")));
         let size = inbox.bytes() / 3;
-        let mut next = |own_bytes| {
-            let (has_own, count, _) = inbox.plan(own_bytes, size + 5);
+        let mut next = |direct_bytes| {
+            let (has_direct, count, _) = inbox.plan(direct_bytes, size + 5);
             inbox.pack(count, &mut Vec::new());
-            (has_own, count)
+            (has_direct, count)
         };
         let entries = [100, 100, 100, 5, 100].map(&mut next);
         assert_eq!(entries, [(false, 1), (true, 0), (false, 1), (true, 1), (true, 0)]);

@@ -1,17 +1,21 @@
-//! Deliberate bugs, which only tests can switch on.
+//! Deliberate bugs, which only tests can switch on. They prove that the simulation's checks can find such bugs.
+//!
+//! See [forwarding](super) for the terms: an *origin* is the member that forwards a client's requests to the leader, in
+//! batches called *parcels*.
 
 /// A deliberate bug, which the simulation must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mistake {
-    /// An origin sends its requests again as soon as it hears of a new term.
+    /// An origin sends its requests again as soon as it hears of a new term, before it has applied an entry of that
+    /// term.
     NoFence,
-    /// A leader accepts parcels of earlier terms, and keeps those that it had then.
+    /// A leader accepts parcels of earlier terms, and keeps its queued parcels when its term ends.
     NoTermCheck,
     /// An origin sends its requests again after a snapshot, which may contain them.
     ResendAfterSnapshot,
     /// A leader accepts a parcel although an earlier one is missing.
     AcceptGaps,
-    /// An origin sends a script's rights only the first time.
+    /// An origin omits the permissions of a script's user when it sends the script again.
     RightsOnlyOnce,
     /// A member counts as healthy as long as it receives messages from the others, however late they are.
     TrustsSignsOfLife,
@@ -27,6 +31,7 @@ thread_local! {
     pub(crate) static MISTAKE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
 }
 
+/// Whether a test has switched `mistake` on.
 #[cfg(test)]
 pub(crate) fn makes(mistake: Mistake) -> bool {
     MISTAKE.get() == Some(mistake)

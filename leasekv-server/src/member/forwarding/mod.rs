@@ -45,7 +45,7 @@
 //! | `copies` | counts how many members have an entry on their disks |
 //! | `freezes` | detects that this member's process or machine was paused for a long time |
 //! | `availability` | decides when the standalone port accepts clients, and when it closes their connections |
-//! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
+//! | this module | passes messages to the modules above, and calls them in each turn of a [`Member`](super::Member) |
 
 mod availability;
 mod copies;
@@ -68,7 +68,7 @@ use super::peers::Peers;
 use super::peers::handshake::DiskState;
 use availability::{Closing, PortState, Situation};
 use copies::Copies;
-use freezes::{Freezes, is_time_settled};
+use freezes::{FreezeDetector, is_time_settled};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
 
@@ -90,7 +90,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// anyway.
 const ONLY_TIME: u64 = 1 << 63;
 
-/// Whether followers probe the [`health`](super::health) of their links.
+/// Whether followers send probes to measure the [`health`](super::health) of their connection to the leader.
 pub(super) fn has_probes(core: &Core) -> bool {
     core.version().has_forwarding() && !makes(Mistake::TrustsSignsOfLife)
 }
@@ -103,23 +103,23 @@ pub(super) struct Forwarding {
     pub health: HealthCheck,
     /// Whether the standalone port is open, and the timers that close it.
     port: PortState,
-    freezes: Freezes,
-    informed: subscribers::Informed,
+    freezes: FreezeDetector,
+    sent_counts: subscribers::SentCounts,
     outbox: Vec<(Id, Message)>,
     /// The last entry that a leader has reported as committed, in a message of this module.
-    reported: LogId,
-    /// The term whose leader got the last probe.
-    probed: Term,
+    reported_commit: LogId,
+    /// The term in which the last probe was sent. The leader of a new term gets a probe at once.
+    probed_term: Term,
     /// When the origin's next probe is due.
     probe_at: Time,
     /// Whether this member is connected well enough to serve clients: to its leader, or as the leader to a majority.
     pub is_linked: bool,
     /// Whether a snapshot has been installed since the last call of `take_skipped`.
     has_skipped: bool,
-    /// The connection whose expensive read, such as `KEYS`, used up the time budget of the last turn. The event loop
-    /// reads no new requests after such a turn. So the next turn runs no expensive reads, and other clients' requests
-    /// can be read.
-    turn_filled_by: Option<ConnectionId>,
+    /// The connection whose expensive read, such as `KEYS`, used up the time budget of the last turn. After such a
+    /// turn, the event loop starts the next turn without reading new requests. That next turn therefore runs no
+    /// expensive reads, so that the event loop gets to read other clients' requests after it.
+    time_used_up_by: Option<ConnectionId>,
     pub copies: Copies,
 }
 
@@ -132,46 +132,48 @@ impl Forwarding {
             inbox: Inbox::default(),
             health: HealthCheck::new(seed),
             port: PortState::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
-            freezes: Freezes::default(),
-            informed: subscribers::Informed::default(),
+            freezes: FreezeDetector::default(),
+            sent_counts: subscribers::SentCounts::default(),
             outbox: Vec::new(),
-            reported: LogId::default(),
-            probed: Term(0),
+            reported_commit: LogId::default(),
+            probed_term: Term(0),
             probe_at: now,
             is_linked: false,
             has_skipped: false,
-            turn_filled_by: None,
+            time_used_up_by: None,
             copies: Copies::default(),
         }
     }
 
-    /// Makes the next turn repair what may have been lost on the previous link to `peer`.
+    /// Handles a new link to `peer`. Messages on the previous link may have been lost, so the next turn sends a probe
+    /// and the subscriber counts again.
     pub(super) fn note_link_opened(&mut self, peer: Id, now: Time) {
-        self.informed.note_link_opened(peer);
+        self.sent_counts.note_link_opened(peer);
         self.health.note_reconnect(peer);
         // The peer may have restarted without this member noticing that the old connection broke.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
         self.freezes.note_link_opened(peer);
         if let Some((term, ms)) = self.freezes.former_time(now) {
-            // Send this first. The peer must be able to detect a freeze before it gets a ReadIndex response that is
-            // still in the outbox, because that response lets it forward requests again.
+            // Send the log time according to the previous term first, because the peer may need it to detect that it
+            // was frozen (see `freezes`). The outbox may still hold a ReadIndex response for the peer, and that
+            // response would let the peer forward requests from before the freeze.
             self.outbox.insert(0, (peer, ParcelContent::FormerTime { ms }.encode(term)));
         }
     }
 
-    /// Records that `message` could not be sent. Only subscriber counts need repair. All other messages are either
-    /// repeated until they are answered, or are safe to lose.
+    /// Records that `message` could not be sent. Only subscriber counts must be sent again because of this. All other
+    /// messages are either repeated until they are answered, or are safe to lose.
     pub(super) fn note_dropped(&mut self, peer: Id, message: &Message) {
         if matches!(message, Message::Subscribers { .. }) {
-            self.informed.note_dropped(peer);
+            self.sent_counts.note_dropped(peer);
         }
     }
 
     /// Records a new connection from `peer`. The peer may have restarted unnoticed, so its subscriber counts are
     /// dropped. If it still has subscribers, it sends their list on the new connection.
     pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
-        self.freezes.hurry();
+        self.freezes.make_time_request_due();
         self.health.note_reconnect(peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
     }
@@ -185,10 +187,12 @@ impl Forwarding {
         core.keyspace().channels().elsewhere.remove(&peer.0);
     }
 
+    /// Records that a gap in this member's own clock shows a long [freeze](freezes).
     pub(super) fn note_long_freeze(&mut self) {
         self.freezes.has_detected_freeze = true;
     }
 
+    /// Asks the leader which committed entries each member has on its disk. The response updates `copies`.
     pub(super) fn ask_for_copies(&mut self, core: &Core) {
         let leader = core.consensus.leader().filter(|id| *id != core.id() && core.version().has_forwarding());
         self.outbox.extend(leader.map(|leader| (leader, Message::Survey)));
@@ -204,7 +208,7 @@ impl Forwarding {
 
     /// Whether an expensive read used up the time budget of the last turn.
     pub(super) fn has_filled_last_turn(&self) -> bool {
-        self.turn_filled_by.is_some()
+        self.time_used_up_by.is_some()
     }
 
     pub(super) fn availability(&self) -> Availability {
@@ -222,7 +226,7 @@ impl Forwarding {
         clients: &mut Clients,
     ) {
         self.update_inbox(core);
-        let Forwarding { origin, inbox, health, reported, .. } = self;
+        let Forwarding { origin, inbox, health, reported_commit, .. } = self;
         let accepts_requests = accepts_requests && inbox.term.is_some();
         match message {
             Message::Parcel(parcel @ Parcel { term, .. }) => match ParcelContent::of(parcel) {
@@ -252,13 +256,13 @@ impl Forwarding {
             Message::Question { serial } => inbox.read_index_requests.add(from, serial, core.now()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_read_index(serial, commit.index, at_ms);
-                *reported = commit.max(*reported);
+                *reported_commit = commit.max(*reported_commit);
                 let serial = serial & !ONLY_TIME;
                 if origin.has_issued(serial) && commit.term == core.consensus.term() {
                     self.freezes.note_answer(serial, commit.term, at_ms, core.now());
                 }
             }
-            Message::Committed(commit) => *reported = commit.max(*reported),
+            Message::Committed(commit) => *reported_commit = commit.max(*reported_commit),
             Message::Durations(all) => origin.note_durations(&all),
             Message::Survey if core.consensus.is_leader() => self.send(from, Copies::report(core), core, clients),
             Message::Survey => {}
@@ -273,7 +277,7 @@ impl Forwarding {
         }
     }
 
-    /// Sends a message. One to this member itself is handled at once.
+    /// Queues a message for `to`. A message to this member itself is handled at once instead.
     fn send(&mut self, to: Id, message: Message, core: &Core, clients: &mut Clients) {
         match to == core.id() {
             true => self.receive(to, message, true, core, clients),
@@ -292,7 +296,7 @@ impl Forwarding {
         }
     }
 
-    /// Whether there are standalone connections, or requests of closed ones.
+    /// Whether the standalone port has connections, or unanswered requests are left from closed connections.
     fn is_in_use(&self, clients: &Clients) -> bool {
         clients.has_standalone() || self.origin.len() > 0
     }
@@ -319,7 +323,7 @@ impl Forwarding {
 
     /// The part of a turn before entries are applied. `has_skipped` says that a snapshot was just installed.
     pub(super) fn begin_turn(&mut self, has_skipped: bool, core: &mut Core, clients: &mut Clients) {
-        core.consensus.note_committed(self.reported);
+        core.consensus.note_committed(self.reported_commit);
         if has_skipped {
             self.has_skipped = true;
             match makes(Mistake::ResendAfterSnapshot) {
@@ -329,24 +333,25 @@ impl Forwarding {
         }
     }
 
-    /// The part of a turn between applying and proposing.
+    /// The part of a turn after entries are applied, and before new ones are proposed: sends requests to the leader,
+    /// answers ReadIndex requests, and runs the reads that are ready.
     pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         // Send subscriber counts first. If a client subscribes and then publishes, the leader must count that
         // subscription in the reply that it computes for the publishing script or transaction.
         let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
-        self.informed.inform(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
+        self.sent_counts.send_updates(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
         self.update_inbox(core);
         self.freezes.note_turn(core);
         self.send_requests(core, clients);
         self.answer_read_index_requests(core, clients, reads);
         let keyspace = core.keyspace();
         self.origin.answer_ready_reads(core.applied(), keyspace, clients);
-        if let Some(connection) = self.turn_filled_by.take() {
+        if let Some(connection) = self.time_used_up_by.take() {
             self.origin.postpone_expensive_reads(connection);
         } else {
             while let Some(connection) = self.origin.next_expensive_reader().filter(|_| reads.has_time()) {
                 reads.timed(true, keyspace, || self.origin.run_expensive_read(keyspace, clients));
-                self.turn_filled_by = (!reads.has_time()).then_some(connection);
+                self.time_used_up_by = (!reads.has_time()).then_some(connection);
             }
         }
         // A read that found an expired key may have queued a *barrier*: an empty request that makes the leader log a
@@ -354,7 +359,7 @@ impl Forwarding {
         self.send_requests(core, clients);
         self.ask_for_time(core);
         self.origin.end_turn();
-        self.inbox.observed = self.origin.needs_calls().then(|| core.id());
+        self.inbox.recorded_origin = self.origin.needs_calls().then(|| core.id());
     }
 
     /// Sends the leader the origin's new parcels, and any probe or ReadIndex request that is due.
@@ -376,14 +381,14 @@ impl Forwarding {
         };
         let applied = core.consensus.log().id_at(core.applied()).expect("only applied entries are removed");
         self.origin.follow_term(term, if makes(Mistake::NoFence) { term } else { applied.term });
-        is_probe_due |= std::mem::replace(&mut self.probed, term) != term;
+        is_probe_due |= std::mem::replace(&mut self.probed_term, term) != term;
         if is_probe_due {
             self.send(leader, self.origin.probe(term), core, clients);
         }
         let max_bytes = core.options.entry_bytes;
         while self.freezes.may_send_to(leader, core)
             && let Some(parcel) =
-                self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.is_wanted(connection))
+                self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.has_waiter(connection))
         {
             self.send(leader, Message::Parcel(parcel), core, clients);
         }
@@ -393,8 +398,8 @@ impl Forwarding {
     }
 
     /// Periodically asks the leader for its time, in order to detect [`freezes`]. A follower does so even without
-    /// clients, because clients can connect while it is frozen. No timer is needed, because heartbeats cause enough
-    /// turns.
+    /// clients, because clients can connect while it is frozen. This needs no timer of its own, because the leader's
+    /// heartbeats wake the event loop often enough.
     fn ask_for_time(&mut self, core: &Core) {
         let is_due = self.is_linked && self.freezes.is_time_request_due(core.now()) && is_time_settled(core);
         if let Some(leader) = core.consensus.leader().filter(|id| is_due && *id != core.id()) {
@@ -418,6 +423,7 @@ impl Forwarding {
         }
     }
 
+    /// Sends the response to a ReadIndex request: the last committed entry, and the log time by which keys expire.
     fn answer(&mut self, member: Id, serial: u64, core: &Core, clients: &mut Clients) {
         let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };
         self.send(member, answer, core, clients);
@@ -453,6 +459,7 @@ impl Forwarding {
         self.update_availability(core, clients, requests, freshness, format);
     }
 
+    /// Passes this turn's state to the health check, which may queue messages for the peers.
     fn update_health(&mut self, core: &Core, freshness: &Freshness) {
         let now = core.now();
         match core.consensus.leader().filter(|_| has_probes(core)) {
@@ -481,41 +488,47 @@ impl Forwarding {
         format: &Format,
     ) {
         let now = core.now();
-        let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
+        let (is_forwarding_on, may_enable_forwarding) =
+            (core.version().has_forwarding(), format.allowed().has_forwarding());
         let has_timed_out = |arrived_at| core.progress.has_timed_out(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.has_caught_up();
         let is_fresh = freshness.is_fresh(&core.consensus, now);
         // A follower whose disk does not work stops getting entries, because the leader limits how many unacknowledged
         // entries it sends. Its data then becomes stale.
-        let is_left_behind = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
-        let awaits_time = has_switched && !core.consensus.is_leader() && !self.freezes.knows_time;
-        let seen = Situation {
+        let is_stale_from_disk = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
+        let awaits_time = is_forwarding_on && !core.consensus.is_leader() && !self.freezes.knows_time;
+        let situation = Situation {
             has_leader: self.is_linked,
-            // A leader has all committed entries, so it counts as fresh even before its first commit since startup.
+            // A follower must also know the leader's time, or it could not detect a freeze. A leader has all committed
+            // entries, so it counts as fresh even before its first commit since startup.
             is_fresh: is_fresh && !awaits_time || core.consensus.is_leader() && !has_caught_up,
-            is_able: match has_switched {
-                true => has_caught_up && !is_left_behind,
-                false => core.consensus.is_leader() && !may_switch,
+            // Without forwarding, only the leader can serve. If the log format is allowed to switch to forwarding, the
+            // leader lets its clients wait for that switch.
+            can_serve: match is_forwarding_on {
+                true => has_caught_up && !is_stale_from_disk,
+                false => core.consensus.is_leader() && !may_enable_forwarding,
             },
-            is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
-            is_stuck: self.origin.first_arrival().is_some_and(has_timed_out),
+            cannot_forward: !is_forwarding_on && matches!(core.leadership, Leadership::Following(_)),
+            has_stalled_request: self.origin.first_arrival().is_some_and(has_timed_out),
             is_degraded: self.health.leader_if_degraded().is_some(),
             must_close_after_freeze: self.freezes.must_close(core),
         };
         self.freezes.has_detected_freeze = false;
-        let Some(closing) = self.port.update(now, seen) else {
+        let Some(closing) = self.port.update(now, situation) else {
             return;
         };
         match closing {
             _ if !self.is_in_use(clients) => {}
-            Closing::All if seen.must_close_after_freeze => {
+            Closing::All if situation.must_close_after_freeze => {
                 warn!("closing the standalone connections: this member was frozen for too long")
             }
-            Closing::All if seen.is_degraded => {
+            Closing::All if situation.is_degraded => {
                 warn!("closing the standalone connections: the link to the leader is too poor")
             }
-            Closing::All if seen.is_held_back => info!("closing the standalone connections: another member leads"),
-            Closing::All if seen.has_leader => {
+            Closing::All if situation.cannot_forward => {
+                info!("closing the standalone connections: another member leads")
+            }
+            Closing::All if situation.has_leader => {
                 warn!("closing the standalone connections: this member is not up to date")
             }
             Closing::All => warn!("closing the standalone connections: this member has had no leader for too long"),
@@ -527,12 +540,13 @@ impl Forwarding {
         // event loop closes those connections after their replies.
         let served = clients.served.connections();
         let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
-        let connections = self.origin.busy().chain(others).collect();
+        let connections = self.origin.busy_connections().chain(others).collect();
         self.origin.drop_connections(&connections);
         requests.close(&connections, clients);
     }
 
-    /// When forwarding needs the next turn at the latest.
+    /// The latest time at which the next turn must run: now if an expensive read is waiting, and otherwise when the
+    /// next probe is due. `None` if forwarding is idle.
     pub(super) fn deadline(&self, core: &Core, clients: &Clients) -> Option<Time> {
         let Forwarding { origin, probe_at, .. } = self;
         if origin.next_expensive_reader().is_some() {

@@ -1,5 +1,5 @@
-//! The origin's side of [forwarding](super): holds the requests of this member's standalone clients until they are
-//! answered.
+//! Holds the requests of the clients of this member's standalone port until they are answered. This is the sending side
+//! of [forwarding](super).
 //!
 //! This member, the *origin*, sends writes to the leader in a numbered sequence, a *run*. The leader logs them with
 //! *marks* that name the run and the number, so the origin recognizes its own requests when it applies the log. The end
@@ -19,8 +19,9 @@
 //! runs right before it. That is linearizable: the `SET` was logged after the `GET` arrived, so all writes that were
 //! acknowledged before the `GET` are earlier in the log.
 //!
-//! A write must not be applied twice. So it is sent again in a new run only if it can no longer commit in the old one.
-//! If that cannot be known, its connection is closed instead.
+//! A write must not be applied twice. So it is sent again in a new run only if the copy that was sent in the old run
+//! can no longer commit. If this member cannot tell whether the write has committed, it closes the client's connection
+//! instead.
 //!
 //! A blocking request, such as `BLPOP`, that finds no data leaves these queues and waits in [`Clients`]. When an
 //! applied write makes its key ready, the request is *woken*: it is added here again, like a new request.
@@ -33,6 +34,7 @@
 //! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
 //! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
 //!   one term.
+//! - A *ticket* identifies a request by its run and its number.
 //! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
 //!   where a request begins or ends.
 //! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
@@ -67,18 +69,20 @@ use crate::redis::{Args, Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
 
-/// The most buffers of answered requests that are kept for new ones, and the largest capacity of each.
+/// The argument buffers of answered requests are reused for new requests. These are the limits on the number of such
+/// buffers, and on the capacity of each.
 const MAX_SPARE_BUFFERS: usize = 4_096;
 const MAX_SPARE_BYTES: usize = 512;
-/// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped. These list the
-/// keys that a script has used, for client-side caching.
+/// The leader reports the keys that a script has used, as [`Accesses`], for client-side caching. A report is dropped if
+/// it would raise the memory of all unanswered requests above this many bytes.
 const MAX_BYTES_WITH_ACCESSES: Budget = Budget { usual: 64 << 20, least: 64 };
 
 /// `XREAD` with `$` must return the stream entries that are added after the request has arrived, even if the request
-/// then waits unread in its socket. So the server asks the kernel for that delay (see
-/// [`Origin::resolve_stream_starts`]). This is the margin of error for the delay. The kernel measures the delay in
-/// coarse ticks, and a follower's estimate of the log's time lags behind the leader's.
-const ARRIVAL_MARGIN: Duration = Duration::from_millis(50);
+/// then waits unread in its socket. So the server asks the kernel how long the request has waited, and computes its
+/// arrival time from that (see [`Origin::resolve_stream_starts`]). The measured delay is first reduced by this
+/// tolerance, so that the computed arrival is not too early. There are two sources of error: the kernel measures in
+/// coarse ticks, and a follower's estimate of the log time lags behind the leader's.
+const SOCKET_DELAY_TOLERANCE: Duration = Duration::from_millis(50);
 
 /// What the origin does when it reaches a request's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,11 +152,13 @@ pub(crate) struct Origin {
     /// The other reads, oldest first. Each runs when its read index is applied, or right before a later request from
     /// `queue` is applied, whichever comes first.
     reads: VecDeque<Pending>,
-    /// The serial numbers of the `XREAD`s in `reads` whose `$` is not resolved yet. `$` must be resolved before this
-    /// member applies a log entry that was created after the request arrived, or the client would miss what that entry
-    /// adds. The second value identifies such entries: it is the latest log time at which the request can have arrived.
-    /// It is known only if the request waited in its socket.
-    stream_reads: VecDeque<(u64, Option<u64>)>,
+    /// The `XREAD`s in `reads` whose `$` has not been replaced by a stream ID yet. That must happen before this member
+    /// applies a log entry that was created after the request arrived, or the client would miss what the entry adds.
+    ///
+    /// Each pair has the request's serial number, and the latest log time at which the request can have arrived. An
+    /// entry with a later time was created after the request. The time is known only if the request waited in its
+    /// socket.
+    unresolved_xreads: VecDeque<(u64, Option<u64>)>,
     /// The expensive reads that are ready to run. They do not run while an entry is applied, because the work for one
     /// entry must be bounded.
     expensive: VecDeque<Pending>,
@@ -169,15 +175,15 @@ pub(crate) struct Origin {
     next_serial: u64,
     /// The serial number in the last ReadIndex request. That request covers all reads with lower numbers.
     requested_below: u64,
-    /// The requests with a lower serial number have been queued for more than one turn.
-    old_below: u64,
+    /// The value of `next_serial` when this turn began. Requests with a lower serial number are from earlier turns.
+    turn_first_serial: u64,
     /// `MONITOR` and client-side caching need a record of the commands that some requests' scripts call. All those
     /// requests have a serial number below this one.
     observed_below: u64,
     /// Generates the IDs of runs.
     random: SipHasher13,
-    /// While an entry is applied: how many of the requests that the last mark announced are still to run. They are at
-    /// the front of the queue.
+    /// While an entry is applied: the last `Mark::Place` has announced a number of this member's requests, and this
+    /// many of them have yet to run. They are at the front of `queue`.
     announced_left: u64,
     /// Whether the outcome of the first request in the queue is being applied.
     is_in_outcome: bool,
@@ -192,7 +198,7 @@ impl Origin {
             queue: VecDeque::new(),
             run: None,
             reads: VecDeque::new(),
-            stream_reads: VecDeque::new(),
+            unresolved_xreads: VecDeque::new(),
             expensive: VecDeque::new(),
             popping: BTreeMap::new(),
             bytes: 0,
@@ -200,7 +206,7 @@ impl Origin {
             first_serial,
             next_serial: first_serial,
             requested_below: first_serial,
-            old_below: first_serial,
+            turn_first_serial: first_serial,
             observed_below: first_serial,
             random,
             announced_left: 0,
@@ -231,7 +237,8 @@ impl Origin {
         !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
     }
 
-    /// Makes reads of these keys wait for the request that is added next.
+    /// Call this right before adding a woken pop, with the pop's keys. Later reads of these keys then run after the
+    /// pop.
     pub(crate) fn note_popping(&mut self, keys: impl Iterator<Item = KeyId>) {
         self.popping.extend(keys.map(|key| (key, self.next_serial)));
     }
@@ -241,21 +248,25 @@ impl Origin {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let needs_log_position =
             role == Role::Write || request.follows_consumer_creation() || self.awaits_pop(&request, args, keyspace);
-        let is_queued = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
+        let runs_at_log_position = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
         pack(args, &mut packed);
-        if !is_queued && request.spec.may_block() && request.spec.kind == Kind::Read && args.contains(&&b"$"[..]) {
-            self.stream_reads.push_back((self.next_serial, None));
+        if !runs_at_log_position
+            && request.spec.may_block()
+            && request.spec.kind == Kind::Read
+            && args.contains(&&b"$"[..])
+        {
+            self.unresolved_xreads.push_back((self.next_serial, None));
         }
-        let pending = self.pending(request, packed, role);
-        match is_queued {
+        let pending = self.new_pending(request, packed, role);
+        match runs_at_log_position {
             true => self.queue.push_back(pending),
             false => self.reads.push_back(pending),
         }
     }
 
-    fn pending(&mut self, request: Submitted, args: Vec<u8>, role: Role) -> Pending {
+    fn new_pending(&mut self, request: Submitted, args: Vec<u8>, role: Role) -> Pending {
         self.bytes += args.len();
         self.next_serial += 1;
         if request.interest.needs_calls() {
@@ -285,13 +296,13 @@ impl Origin {
         }
     }
 
-    /// Returns the next parcel for the leader of `term`, of about `max_bytes`. `is_waiting` returns whether the client
-    /// of a blocking request is still connected.
+    /// Returns the next parcel for the leader of `term`, of about `max_bytes`. `is_connected` returns whether the
+    /// client of a blocking request is still connected.
     pub(super) fn next_parcel(
         &mut self,
         term: Term,
         max_bytes: usize,
-        is_waiting: impl Fn(ConnectionId) -> bool,
+        is_connected: impl Fn(ConnectionId) -> bool,
     ) -> Option<Parcel> {
         let run = self.run.as_mut().filter(|run| run.term == term && run.sent < self.queue.len())?;
         let first = run.first + run.sent as u64;
@@ -303,9 +314,9 @@ impl Origin {
             // exceptions. A request from this turn is sent anyway, because a client may close its sending side right
             // after the request and still expect the reply. A request that was sent before is sent again, because it
             // may already be in the log.
-            let is_old_and_unsent = pending.serial < self.old_below && run.sent >= run.ever_sent;
-            let is_abandoned = || may_wait(request.spec, &pending.args()) && !is_waiting(request.connection);
-            if pending.role == Role::Write && is_old_and_unsent && is_abandoned() {
+            let may_abandon = pending.serial < self.turn_first_serial && run.sent >= run.ever_sent;
+            let has_lost_client = || may_wait(request.spec, &pending.args()) && !is_connected(request.connection);
+            if pending.role == Role::Write && may_abandon && has_lost_client() {
                 pending.role = Role::Abandoned;
             }
             if pending.role == Role::Write {
@@ -337,7 +348,7 @@ impl Origin {
         self.spare = Vec::new();
     }
 
-    /// Keeps the buffer of a request that is finished.
+    /// Keeps the argument buffer of a finished request for reuse.
     fn recycle(&mut self, Pending { mut args, .. }: Pending) {
         if args.capacity() <= MAX_SPARE_BYTES && self.spare.len() < MAX_SPARE_BUFFERS {
             args.clear();
@@ -347,14 +358,15 @@ impl Origin {
 
     /// Ends a turn of the event loop, and drops the bookkeeping for requests that have been answered.
     pub(super) fn end_turn(&mut self) {
-        self.old_below = self.next_serial;
+        self.turn_first_serial = self.next_serial;
         let oldest = self.queue.front().map_or(self.next_serial, |first| first.serial);
         self.popping.retain(|_, serial| *serial >= oldest);
         let oldest = self.reads.front().map_or(self.next_serial, |first| first.serial);
-        while self.stream_reads.pop_front_if(|(serial, _)| *serial < oldest).is_some() {}
+        while self.unresolved_xreads.pop_front_if(|(serial, _)| *serial < oldest).is_some() {}
     }
 
-    /// Returns a probe, which says how many requests were sent. It lets the leader of `term` notice a lost parcel.
+    /// Returns a *probe*: a message that says how many requests of the current run were sent. The leader of `term`
+    /// compares that with the number it has received, and asks for the missing ones.
     pub(super) fn probe(&self, term: Term) -> Message {
         match self.run.filter(|run| run.term == term) {
             Some(run) => Message::Probe { run: run.id, sent: run.first + run.sent as u64 },
@@ -372,7 +384,7 @@ impl Origin {
     /// Records how long requests took in the leader's trials. Each request is identified by its run and its number.
     pub(super) fn note_durations(&mut self, durations: &[(u64, u64, Duration)]) {
         for &(run, number, took) in durations {
-            if let Some(pending) = self.queued(Ticket { run, number }) {
+            if let Some(pending) = self.find_queued(Ticket { run, number }) {
                 pending.took = Some(took);
             }
         }
@@ -383,8 +395,9 @@ impl Origin {
         self.queue.front().is_some_and(|first| first.serial < self.observed_below)
     }
 
+    /// Stores the commands that a request's scripts have called in this member's own trial, if they are needed.
     pub(super) fn note_calls(&mut self, ticket: Ticket, calls: Calls) {
-        if let Some(pending) = self.queued(ticket).filter(|it| it.request.interest.needs_calls()) {
+        if let Some(pending) = self.find_queued(ticket).filter(|it| it.request.interest.needs_calls()) {
             pending.scripts.get_or_insert_with(|| Box::new(Scripts::Recorded(calls)));
         }
     }
@@ -395,7 +408,7 @@ impl Origin {
         for (run, number, accesses) in all {
             let bytes = self.bytes + accesses.bytes();
             if bytes <= MAX_BYTES_WITH_ACCESSES.get()
-                && let Some(pending) = self.queued(Ticket { run, number }).filter(|it| it.scripts.is_none())
+                && let Some(pending) = self.find_queued(Ticket { run, number }).filter(|it| it.scripts.is_none())
             {
                 pending.scripts = Some(Box::new(Scripts::Reported(accesses)));
                 self.bytes = bytes;
@@ -403,24 +416,27 @@ impl Origin {
         }
     }
 
-    fn queued(&mut self, ticket: Ticket) -> Option<&mut Pending> {
+    /// The request in `queue` that has this ticket; `None` if it has left the queue, or the ticket is of another run.
+    fn find_queued(&mut self, ticket: Ticket) -> Option<&mut Pending> {
         let position = ticket.number.checked_sub(self.run.filter(|run| run.id == ticket.run)?.first)?;
         self.queue.get_mut(usize::try_from(position).ok()?)
     }
 
-    /// Returns a ReadIndex request if reads have arrived since the last one. With `repeats`, also returns one if the
-    /// last request is still unanswered.
-    pub(super) fn read_index_request(&mut self, repeats: bool) -> Option<Message> {
+    /// Returns a new ReadIndex request if reads have arrived since the last request. If `is_retry_due` is set, a new
+    /// request is also returned while the last one is unanswered.
+    pub(super) fn read_index_request(&mut self, is_retry_due: bool) -> Option<Message> {
         self.reads
             .back()
-            .filter(|last| last.read_index.is_none() && (repeats || last.serial >= self.requested_below))?;
+            .filter(|last| last.read_index.is_none() && (is_retry_due || last.serial >= self.requested_below))?;
         self.requested_below = self.next_serial;
         Some(Message::Question { serial: self.requested_below })
     }
 
-    /// Returns the serial number for a ReadIndex request that is sent even if no read needs one. A follower sends these
-    /// periodically to learn the leader's time, by which it detects that it was frozen. The number is higher than all
-    /// earlier ones. Also returns whether any reads wait for the response.
+    /// A follower periodically sends a ReadIndex request even if no read needs it. The response has the leader's time,
+    /// from which the follower can tell that it was [frozen](super::freezes).
+    ///
+    /// Returns the serial number for such a request, which is higher than all earlier numbers, and whether any reads
+    /// wait for the response.
     pub(super) fn extra_read_index_request(&mut self) -> (u64, bool) {
         self.next_serial += 1;
         (self.next_serial, self.read_index_request(true).is_some())
@@ -446,10 +462,11 @@ impl Origin {
     /// `now_ms` is the log's current time.
     pub(crate) fn note_socket_delay(&mut self, connection: ConnectionId, delay: Duration, now_ms: u64) {
         let last = self.reads.back().filter(|last| last.request.connection == connection).map(|last| last.serial);
-        if let Some((_, limit_ms)) = self.stream_reads.back_mut().filter(|(serial, _)| Some(*serial) == last)
-            && let Some(surely) = delay.checked_sub(ARRIVAL_MARGIN)
+        if let Some((_, latest_arrival_ms)) =
+            self.unresolved_xreads.back_mut().filter(|(serial, _)| Some(*serial) == last)
+            && let Some(least_delay) = delay.checked_sub(SOCKET_DELAY_TOLERANCE)
         {
-            *limit_ms = Some(now_ms.saturating_sub(surely.as_millis() as u64));
+            *latest_arrival_ms = Some(now_ms.saturating_sub(least_delay.as_millis() as u64));
         }
     }
 
@@ -460,12 +477,14 @@ impl Origin {
     /// the request's read index is applied. It is resolved earlier if the next log entry was certainly created after
     /// the request arrived.
     pub(crate) fn resolve_stream_starts(&mut self, core: &Core) {
-        while let Some(&(serial, limit_ms)) = self.stream_reads.front() {
+        while let Some(&(serial, latest_arrival_ms)) = self.unresolved_xreads.front() {
             if let Ok(position) = self.reads.binary_search_by_key(&serial, |read| read.serial) {
                 let (read, next) = (&mut self.reads[position], core.consensus.log().entry(core.applied().next()));
                 let next_ms = next.and_then(|entry| entry.command()).map(|batch| batch.at_ms);
                 let has_read_index = read.read_index.is_some_and(|(index, _)| index <= core.applied());
-                if !has_read_index && limit_ms.zip(next_ms).is_none_or(|(limit_ms, next_ms)| next_ms <= limit_ms) {
+                if !has_read_index
+                    && latest_arrival_ms.zip(next_ms).is_none_or(|(arrival_ms, next_ms)| next_ms <= arrival_ms)
+                {
                     return;
                 }
                 let wait = core.keyspace().blocking_request(read.request.spec, &read.args());
@@ -474,14 +493,15 @@ impl Origin {
                     read.args = wait.request;
                 }
             }
-            self.stream_reads.pop_front();
+            self.unresolved_xreads.pop_front();
         }
     }
 
     /// Runs the reads whose read index has been applied.
     ///
-    /// Only log entries expire keys. So if a key of a read has expired since the last entry, the read waits for a later
-    /// request in `queue`, and runs at that request's entry. If there is no such request, a barrier is queued.
+    /// Keys expire only when an entry with a later timestamp is applied. So if the TTL of a read's key has ended since
+    /// the last entry, the read needs a new entry. It waits for a later request in `queue`, and runs when that
+    /// request's entry is applied. If there is no such request, a [`Role::Barrier`] is queued.
     pub(super) fn answer_ready_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
         let mut count = 0;
         while let Some(read) = self.reads.front()
@@ -501,7 +521,7 @@ impl Origin {
                         requester: None,
                         ..read.request
                     };
-                    let barrier = self.pending(request, Vec::new(), Role::Barrier);
+                    let barrier = self.new_pending(request, Vec::new(), Role::Barrier);
                     self.queue.push_back(barrier);
                 }
                 return;
@@ -528,6 +548,7 @@ impl Origin {
         self.expensive.make_contiguous().sort_by_key(|read| read.request.connection == connection);
     }
 
+    /// Runs a read now, or moves it to `expensive` if it is expensive.
     fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
         let is_expensive = read.request.spec.is_costly(&read.args());
         match is_expensive {
@@ -539,6 +560,8 @@ impl Origin {
         }
     }
 
+    /// Runs a read and buffers its reply. The read is dropped if its client has disconnected, and is paused if the
+    /// client must first take earlier replies.
     fn read(&mut self, read: &Pending, keyspace: &Keyspace, clients: &mut Clients) {
         if self.finish(read, clients) {
             let (request, args) = (&read.request, read.args());
@@ -604,6 +627,8 @@ impl Origin {
             }
             Some(_) => {}
             None if self.announced_left == 0 => {
+                // No mark has announced this write, so the caller runs it. If it is a flush in the outcome of
+                // a script from this member's client, record that in the audit log.
                 if self.is_in_outcome
                     && spec.is_flush()
                     && let Some(requester) = self.queue.front().and_then(|first| first.request.requester.as_ref())
@@ -635,9 +660,9 @@ impl Origin {
         true
     }
 
-    /// Checks `ticket`, the run and number in a mark. Returns whether it belongs to the first request in the queue. Any
-    /// other ticket of the current run means that the leader has a bug. The connections with writes that may be in the
-    /// log are then closed.
+    /// Returns whether a mark's `ticket` is that of the first request in `queue`, and the `count` requests that the
+    /// mark covers have been sent. If the ticket is of the current run but fails this test, the leader has a bug. The
+    /// connections with writes that may be in the log are then closed.
     fn accept_ticket(&mut self, ticket: Ticket, count: u64, clients: &mut Clients) -> bool {
         let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
             return false;
@@ -660,6 +685,8 @@ impl Origin {
         }
     }
 
+    /// Removes the first request from `queue`, because its position in the log has been reached. The reads that arrived
+    /// before that request run first.
     fn take_first(&mut self, keyspace: &Keyspace, clients: &mut Clients) -> Pending {
         self.run_earlier_reads(keyspace, clients);
         let run = self.run.as_mut().expect("a mark has named the run");
@@ -680,7 +707,7 @@ impl Origin {
     }
 
     /// The connections that have unanswered requests.
-    pub(super) fn busy(&self) -> impl Iterator<Item = ConnectionId> {
+    pub(super) fn busy_connections(&self) -> impl Iterator<Item = ConnectionId> {
         self.queue.iter().chain(&self.reads).chain(&self.expensive).map(|it| it.request.connection)
     }
 
@@ -688,8 +715,8 @@ impl Origin {
     ///
     /// `connections` must include every connection with a write that was sent, because that write may still commit in
     /// the old run. [`close_writers`](Self::close_writers) passes exactly those connections, and the other caller
-    /// passes all [`busy`](Self::busy) ones. So only reads and unsent writes remain, which are safe to send in a new
-    /// run.
+    /// passes all [`busy_connections`](Self::busy_connections). So only reads and unsent writes remain, which are safe
+    /// to send in a new run.
     pub(super) fn drop_connections(&mut self, connections: &BTreeSet<ConnectionId>) {
         self.bytes = 0;
         for queue in [&mut self.queue, &mut self.reads, &mut self.expensive] {
@@ -711,11 +738,11 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
     let (Op::Publish | Op::Spublish, [_, channel, _]) = (spec.op, split_prefix(args).1) else {
         return keyspace.write(spec, args, reply);
     };
-    let mut own = Vec::new();
-    keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut own));
-    match own.first() {
+    let mut local_reply = Vec::new();
+    keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut local_reply));
+    match local_reply.first() {
         Some(b':') => reply.count(keyspace.channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel)),
-        _ => reply.encoded(&own),
+        _ => reply.encoded(&local_reply),
     }
 }
 
@@ -761,12 +788,12 @@ mod tests {
 
     #[test]
     fn a_late_xread_is_dated_with_a_margin_of_50_ms() {
-        for (client, delay_ms, limit_ms) in
+        for (client, delay_ms, latest_arrival_ms) in
             [(1, 49, None), (1, 50, Some(10_000)), (1, 850, Some(9_200)), (2, 850, None)]
         {
             let mut origin = origin_with(&[(Protocol::Resp2, "xread block 0 streams s $")]);
             origin.note_socket_delay(ConnectionId(client), Duration::from_millis(delay_ms), 10_000);
-            assert_eq!(origin.stream_reads[0].1, limit_ms, "client {client}, {delay_ms} ms");
+            assert_eq!(origin.unresolved_xreads[0].1, latest_arrival_ms, "client {client}, {delay_ms} ms");
         }
     }
 

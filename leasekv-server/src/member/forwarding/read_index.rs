@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The most waiting requests of one member. A further request replaces the latest one, whose reads then wait for the
-/// response to the new request.
+/// The limit on the waiting requests of one member. Beyond it, a new request replaces that member's latest request. The
+/// response to the new request also covers the reads of the replaced one.
 const MAX_READ_INDEX_REQUESTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -21,8 +21,9 @@ struct ReadIndexRequest {
 pub(super) struct ReadIndexRequests(BTreeMap<Id, VecDeque<ReadIndexRequest>>);
 
 impl ReadIndexRequests {
-    /// Adds a request. A repetition of the latest request is ignored, so that it keeps its original arrival time.
-    /// Earlier requests keep theirs too; otherwise a steady stream of requests could delay the response forever.
+    /// Adds a request. A request can be answered once the leadership is confirmed after its arrival, so arrival times
+    /// must not move forward, or a steady stream of requests could delay the response forever. A repetition of the
+    /// latest request is therefore ignored, and a new request is queued beside the earlier ones.
     pub(super) fn add(&mut self, from: Id, serial: u64, arrived_at: Time) {
         let waiting = self.0.entry(from).or_default();
         if waiting.back().is_none_or(|latest| latest.serial != serial) {

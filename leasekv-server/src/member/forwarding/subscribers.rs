@@ -20,8 +20,8 @@ use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The most bytes of a list, and of the changes between two reviews. Further changes are dropped, and the next review
-/// sends a new list.
+/// The size limit for a list, and also for all changes between two reviews. Changes beyond the limit are dropped, and
+/// the next review sends a new list.
 const MAX_BYTES: usize = 4 << 20;
 /// If one iteration of the event loop has more changes than this, and the full list is shorter than the changes, the
 /// list is sent instead. That happens after a mass unsubscribe.
@@ -36,10 +36,10 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What this member has sent to its peers.
 #[derive(Debug, Default)]
-pub(super) struct Informed {
+pub(super) struct SentCounts {
     /// The peers that have been sent a list on the current connection.
-    members: BTreeSet<Id>,
-    /// The peers that have missed a message since their list.
+    peers_with_list: BTreeSet<Id>,
+    /// The peers for which a message was dropped after their list was sent. They get a new list at the next review.
     outdated: BTreeSet<Id>,
     /// Whether a list was truncated, because not all topics fitted.
     is_truncated: bool,
@@ -64,9 +64,9 @@ fn list(channels: &Channels) -> (Vec<Topic>, bool) {
     (first, total <= MAX_BYTES)
 }
 
-impl Informed {
+impl SentCounts {
     pub(super) fn note_link_opened(&mut self, peer: Id) {
-        self.members.remove(&peer);
+        self.peers_with_list.remove(&peer);
         self.outdated.remove(&peer);
     }
 
@@ -74,34 +74,42 @@ impl Informed {
         self.outdated.insert(peer);
     }
 
-    /// Adds the messages that bring `peers` up to date.
-    pub(super) fn inform(&mut self, now: Time, peers: &[Id], channels: &mut Channels, outbox: &mut Vec<(Id, Message)>) {
+    /// Adds the messages that bring `peers` up to date to `outbox`: a full list for a peer that has none, and the
+    /// latest changes for the other peers.
+    pub(super) fn send_updates(
+        &mut self,
+        now: Time,
+        peers: &[Id],
+        channels: &mut Channels,
+        outbox: &mut Vec<(Id, Message)>,
+    ) {
         let Some(changed) = channels.changed.as_mut().map(take) else {
             return;
         };
-        let counted = |topic: Topic| (channels.own_count(&topic), topic);
+        let with_count = |topic: Topic| (channels.own_count(&topic), topic);
         self.changed_bytes = self.changed_bytes.saturating_add(changed.iter().map(bytes).sum());
-        let changes = Vec::from_iter(changed.into_iter().filter(|_| self.changed_bytes <= MAX_BYTES).map(counted));
+        let changes = Vec::from_iter(changed.into_iter().filter(|_| self.changed_bytes <= MAX_BYTES).map(with_count));
         for (count, topic) in &changes {
             match count {
                 0 => self.added.remove(topic),
                 _ => self.added.insert(topic.clone()),
             };
         }
+        // If fewer topics are left than have changed, send all peers a new list instead of the changes.
         if changes.len() > FEW_CHANGES && channels.topics().nth(changes.len() - 1).is_none() {
-            self.members.clear();
+            self.peers_with_list.clear();
             self.added.clear();
         }
         if self.review_at <= now {
             self.review(channels);
             self.review_at = now + REVIEW_INTERVAL;
         }
-        self.members.retain(|member| peers.contains(member));
+        self.peers_with_list.retain(|member| peers.contains(member));
         for peer in peers {
-            if self.members.insert(*peer) {
+            if self.peers_with_list.insert(*peer) {
                 let (topics, is_complete) = list(channels);
                 self.is_truncated |= !is_complete;
-                let counts = topics.into_iter().map(counted).collect();
+                let counts = topics.into_iter().map(with_count).collect();
                 outbox.push((*peer, Message::Subscribers { is_whole: true, counts }));
             } else if !changes.is_empty() {
                 outbox.push((*peer, Message::Subscribers { is_whole: false, counts: changes.clone() }));
@@ -109,19 +117,20 @@ impl Informed {
         }
     }
 
-    /// Removes the peers that need a new list from `members`, so that they are sent one. All need one if changes were
-    /// dropped, if the added topics take too much memory, or if a truncated list would now be complete.
+    /// Removes the peers that need a new list from `peers_with_list`, so that `send_updates` sends them a list. All
+    /// peers need a new list if changes were dropped, if the added topics take too much memory, or if a truncated list
+    /// would now be complete.
     fn review(&mut self, channels: &Channels) {
-        let all_need_one = match take(&mut self.changed_bytes) {
+        let all_need_list = match take(&mut self.changed_bytes) {
             0 => false,
             1..=MAX_BYTES => {
                 self.added.iter().map(bytes).sum::<usize>() > MAX_BYTES || self.is_truncated && list(channels).1
             }
             _ => true,
         };
-        match all_need_one {
-            true => *self = Informed::default(),
-            false => self.members = &self.members - &take(&mut self.outdated),
+        match all_need_list {
+            true => *self = SentCounts::default(),
+            false => self.peers_with_list = &self.peers_with_list - &take(&mut self.outdated),
         }
     }
 }
@@ -137,7 +146,7 @@ mod tests {
     /// A member whose channels have such long names that 1,024 fill a list.
     #[derive(Default)]
     struct Sender {
-        informed: Informed,
+        sent_counts: SentCounts,
         channels: Channels,
     }
 
@@ -153,7 +162,12 @@ mod tests {
         /// Whether each message of a turn at this second is a whole list, and how many topics it has.
         fn turn(&mut self, second: u64) -> Vec<(bool, usize)> {
             let mut outbox = Vec::new();
-            self.informed.inform(Time::ZERO + Duration::from_secs(second), &[PEER], &mut self.channels, &mut outbox);
+            self.sent_counts.send_updates(
+                Time::ZERO + Duration::from_secs(second),
+                &[PEER],
+                &mut self.channels,
+                &mut outbox,
+            );
             let sizes = outbox.into_iter().filter_map(|(_, message)| match message {
                 Message::Subscribers { is_whole, counts } => Some((is_whole, counts.len())),
                 _ => None,
@@ -221,9 +235,9 @@ mod tests {
     #[test]
     fn a_new_link_gets_a_list_at_once_and_a_full_one_after_a_pause() {
         let mut sender = Sender::with(0..5);
-        sender.informed.note_link_opened(PEER);
+        sender.sent_counts.note_link_opened(PEER);
         assert_eq!(sender.turn(0), [(true, 5)]);
-        sender.informed.note_dropped(PEER);
+        sender.sent_counts.note_dropped(PEER);
         assert_eq!([0, 1, 2].map(|second| sender.turn(second)), [vec![], vec![(true, 5)], vec![]]);
     }
 }

@@ -60,8 +60,8 @@ pub(crate) enum Origin<'a> {
 }
 
 /// Returns the label for a backup that is made at the Unix time `now`. `clock` is the keyspace's replicated clock after
-/// applying the log entry `index`. It supplies the time of that entry, and the random ID that the cluster has stored in
-/// its log.
+/// applying the log entry `index`. The clock supplies the time of that entry, and the random ID that the cluster has
+/// stored in its log.
 pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock, origin: Origin<'_>) -> String {
     let random = clock.cluster_id().map_or(String::new(), |id| format!(", random ID {id:016x}"));
     let origin = match origin {

@@ -9,12 +9,12 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 
 use super::label;
-use super::seal::{BEGINNING, COMMAND, Tally, number};
+use super::seal::{COMMAND, FORMAT_1_HEADING, Tally, number};
 
 /// The memory limit for one request. A valid backup stays below it, because the sizes of keys and elements are limited.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
 /// The memory that a *word* (a request's command name or one argument) takes besides its bytes.
-const BYTES_PER_WORD: usize = size_of::<Vec<u8>>();
+const WORD_OVERHEAD_BYTES: usize = size_of::<Vec<u8>>();
 /// The maximum length of a RESP header line, such as `$12`.
 const MAX_LINE_BYTES: u64 = 32;
 
@@ -92,7 +92,7 @@ impl From<io::Error> for Flaw {
 ///
 /// # Errors
 ///
-/// The reason why it is not known to be whole.
+/// The reason why the backup could not be verified as complete and unmodified.
 pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
     summarize(from).map(|summary| summary.keys)
 }
@@ -102,7 +102,7 @@ pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
 #[non_exhaustive]
 pub struct Summary {
     pub keys: u64,
-    /// Printable lines with its time, cluster, log index and origin. Format 1 has none.
+    /// Printable lines with the backup's time, cluster, log index and origin. Empty for format 1, which has no label.
     pub label: Vec<String>,
 }
 
@@ -170,20 +170,20 @@ impl<R: BufRead> Reader<R> {
         let before = self.tally.clone();
         let words = self.read_words()?;
         match (&*words[0], &words[1..], self.start) {
-            (COMMAND, [text], 0) if text == BEGINNING || label::find(text).is_some() => {
+            (COMMAND, [text], 0) if text == FORMAT_1_HEADING || label::find(text).is_some() => {
                 self.label = label::find(text).map(label::fields).unwrap_or_default();
                 self.is_sealed = true;
                 self.next_request()
             }
             // A backup without a seal begins directly with data.
-            (b"SET" | b"DEL" | b"SELECT", _, 0) => Ok(Some(self.counted(words))),
+            (b"SET" | b"DEL" | b"SELECT", _, 0) => Ok(Some(self.count_request(words))),
             (_, _, 0) => Err(Flaw::Foreign("its beginning is missing or changed, or a later release has written it")),
-            (COMMAND, [text], _) if text == before.end().as_bytes() => match self.from.fill_buf()? {
+            (COMMAND, [text], _) if text == before.closing_text().as_bytes() => match self.from.fill_buf()? {
                 [] => Ok(None),
                 _ => Err(Flaw::Extended { at: self.position }),
             },
             (COMMAND, ..) => Err(Flaw::Changed),
-            _ => Ok(Some(self.counted(words))),
+            _ => Ok(Some(self.count_request(words))),
         }
     }
 
@@ -192,7 +192,8 @@ impl<R: BufRead> Reader<R> {
         self.tally.checksum()
     }
 
-    fn counted(&mut self, words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    /// Adds a request to the key count, and returns it unchanged.
+    fn count_request(&mut self, words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         self.tally.add_request(&words[0]);
         words
     }
@@ -202,7 +203,7 @@ impl<R: BufRead> Reader<R> {
         let (mut words, mut room) = (Vec::new(), MAX_REQUEST_BYTES);
         for _ in 0..self.read_length(b'*')? {
             let length = self.read_length(b'$')?;
-            let left = room.checked_sub(length.saturating_add(BYTES_PER_WORD));
+            let left = room.checked_sub(length.saturating_add(WORD_OVERHEAD_BYTES));
             room = left.ok_or_else(|| self.malformed())?;
             let mut word = Vec::with_capacity((length + 2).min(1 << 20));
             let count = (&mut self.from).take(length as u64 + 2).read_to_end(&mut word)?;
@@ -223,14 +224,14 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Reads a RESP header line, which consists of `mark` (`*` or `$`) and a length. Returns the length.
-    fn read_length(&mut self, mark: u8) -> Result<usize, Flaw> {
+    /// Reads a RESP header line, which consists of `prefix` (`*` or `$`) and a length. Returns the length.
+    fn read_length(&mut self, prefix: u8) -> Result<usize, Flaw> {
         let is_first = self.position == 0;
         self.line.clear();
         let mut from = (&mut self.from).take(MAX_LINE_BYTES);
         self.position += from.read_until(b'\n', &mut self.line)? as u64;
         self.tally.add_bytes(&self.line);
-        let Some(rest) = self.line.strip_prefix(&[mark]) else {
+        let Some(rest) = self.line.strip_prefix(&[prefix]) else {
             return Err(match &*self.line {
                 [] => self.cut(),
                 line if is_first => Flaw::Foreign(describe(line)),

@@ -7,7 +7,8 @@
 //! The requests for each key are consecutive, and have this order:
 //!
 //! 1. `SET` for a string, or else `DEL`. This replaces any earlier value, so a restore can be repeated.
-//! 2. For a stream, its pending entries, which must be recreated while the stream is empty.
+//! 2. For a stream, its consumer groups' pending entries (see `XPENDING`), which must be recreated while the stream is
+//!    empty.
 //! 3. The rest of the value, split into requests of limited size.
 //! 4. The TTLs of the hash fields and of the key. They come last so that nothing expires while the value is incomplete.
 //!
@@ -28,7 +29,7 @@ use crate::redis::types::rows::{Words, field_deadline, restore_command, restore_
 use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate number of bytes of the keyspace that a dump encodes at a time, before converting them to requests.
-const PART_BYTES: usize = 1 << 18;
+const CHUNK_BYTES: usize = 1 << 18;
 /// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
 /// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
@@ -38,7 +39,7 @@ const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
 /// The latest Unix time, in milliseconds, at which Redis lets a field of a hash expire.
-const MAX_FIELD_END_MS: u64 = (1 << 46) - 1;
+const MAX_FIELD_EXPIRY_MS: u64 = (1 << 46) - 1;
 
 /// The maximum number of concurrent exports. Exports cost memory: each one keeps a frozen copy of the keyspace alive.
 pub(crate) const MAX_EXPORTS: usize = 4;
@@ -54,8 +55,8 @@ pub struct Export {
     label: Option<String>,
     /// The format to use if the export has a label.
     format: Format,
-    /// Whether the heading omits the format, because the receiver, such as the `--dump` of 0.3.0, expects a bare label
-    /// and assumes format 2.
+    /// Whether the [heading](Self::heading) omits the format. Some receivers, such as the `--dump` of 0.3.0, expect
+    /// only the label, and assume format 2.
     hides_format: bool,
 }
 
@@ -105,23 +106,25 @@ impl Drop for Export {
     }
 }
 
+/// Writes the requests for all keys in `frozen`. With `has_extras`, the requests for scripts, libraries and the
+/// notification setting follow.
 fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut impl Write) -> io::Result<()> {
-    let (mut next, mut selected) = (0, 0);
-    let mut open: Option<Open> = None;
-    // The consumer groups that `write_pending` has already created for the current stream.
-    let mut early_groups = BTreeSet::new();
+    let (mut next, mut selected_database) = (0, 0);
+    let mut current: Option<CurrentKey> = None;
+    // The consumer groups that `write_pending_entries` has already created for the current stream.
+    let mut created_groups = BTreeSet::new();
     while next < frozen.end_number() {
-        let (part, after) = frozen.encode_chunk(next, PART_BYTES);
-        let part = Rc::new(part);
+        let (chunk, after) = frozen.encode_chunk(next, CHUNK_BYTES);
+        let chunk = Rc::new(chunk);
         next = after;
-        let mut rest = &part[..];
+        let mut rest = &chunk[..];
         while !rest.is_empty() {
             let from_here = rest;
             let (item, after) = unpack(rest).map_err(io::Error::other)?;
             rest = after;
             let (database, item) = split_prefix(&item);
             if has_extras && let Some(words) = extra_request(item) {
-                write_expiry(open.take(), frozen, to)?;
+                write_expiry(current.take(), frozen, to)?;
                 request(&words, to)?;
                 continue;
             }
@@ -137,32 +140,33 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             if matches!(tag, b"t" | b"o" | b"w" | b"c" | b"f" | b"p") {
                 continue;
             }
-            let is_first = database != selected || open.as_ref().is_none_or(|last| last.key != key);
+            let is_first = database != selected_database || current.as_ref().is_none_or(|last| last.key != key);
             let max_bytes = max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
             if is_first {
-                let end_ms = expiry.try_into().ok().map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
-                let begun = Open { database, key: key.to_vec(), end_ms, max_bytes, expiring_fields: None };
-                write_expiry(open.replace(begun), frozen, to)?;
-                if database != selected {
+                let expires_at_ms = expiry.try_into().ok().map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
+                let new_key =
+                    CurrentKey { database, key: key.to_vec(), expires_at_ms, max_bytes, expiring_fields: None };
+                write_expiry(current.replace(new_key), frozen, to)?;
+                if database != selected_database {
                     select(database, to)?;
-                    selected = database;
+                    selected_database = database;
                 }
                 if tag != b"s" {
                     request(&[b"DEL", key], to)?;
                 }
                 if tag == b"x" {
-                    early_groups = write_pending((database, key), (from_here, next), frozen, to)?;
+                    created_groups = write_pending_entries((database, key), (from_here, next), frozen, to)?;
                 }
             }
             if tag == b"h"
-                && let Some(Open { expiring_fields: first @ None, .. }) = &mut open
+                && let Some(CurrentKey { expiring_fields: first @ None, .. }) = &mut current
                 && rows.iter().any(|row| field_deadline(row).is_some())
             {
-                *first = Some((Rc::clone(&part), part.len() - from_here.len(), next));
+                *first = Some((Rc::clone(&chunk), chunk.len() - from_here.len(), next));
             }
             match tag {
                 b"s" => write_string(key, rows[0], max_bytes, to)?,
-                b"x" => write_stream(key, rows, is_first, &early_groups, frozen, to)?,
+                b"x" => write_stream(key, rows, is_first, &created_groups, frozen, to)?,
                 _ => {
                     let (command, elements) = restore_command(tag, rows).map_err(io::Error::other)?;
                     write_elements(command, key, &elements, max_bytes, to)?;
@@ -170,9 +174,9 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             }
         }
     }
-    write_expiry(open, frozen, to)?;
+    write_expiry(current, frozen, to)?;
     // Leave the connection that replays the dump in database 0.
-    match selected {
+    match selected_database {
         0 => Ok(()),
         _ => select(0, to),
     }
@@ -193,10 +197,11 @@ fn extra_request<'a>(item: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
 }
 
 /// The key that is being written. A large value has several items, so its TTLs are kept here until the next key begins.
-struct Open {
+struct CurrentKey {
     database: usize,
     key: Vec<u8>,
-    end_ms: Option<u64>,
+    /// When the key expires, as a Unix time; `None` if it has no TTL.
+    expires_at_ms: Option<u64>,
     /// The size limit for its requests.
     max_bytes: usize,
     /// For a hash, the location of the first item that has a field with a TTL. The tuple has the item's chunk, its
@@ -207,16 +212,17 @@ struct Open {
 
 /// Writes the TTLs of a key and of its fields, if there are any. Call this only after writing the whole value:
 /// `PEXPIREAT` deletes a key that has already expired, and later parts of the value would bring the key back.
-fn write_expiry(last: Option<Open>, frozen: &Frozen, to: &mut impl Write) -> io::Result<()> {
-    let Some(Open { database, key, end_ms, max_bytes, expiring_fields }) = last else {
+fn write_expiry(last: Option<CurrentKey>, frozen: &Frozen, to: &mut impl Write) -> io::Result<()> {
+    let Some(CurrentKey { database, key, expires_at_ms, max_bytes, expiring_fields }) = last else {
         return Ok(());
     };
-    if let Some((part, offset, next)) = expiring_fields {
+    if let Some((chunk, offset, next)) = expiring_fields {
         let write = |rows: &[&[u8]]| write_field_ttls(&key, rows, max_bytes, frozen, to);
-        for_each_item((database, &key), (&part[offset..], next), frozen, write)?;
+        for_each_item((database, &key), (&chunk[offset..], next), frozen, write)?;
     }
     // Cap the time at `i64::MAX`, because Redis accepts no larger integer.
-    end_ms.map_or(Ok(()), |ms| request(&[b"PEXPIREAT", &key, ms.min(i64::MAX as u64).to_string().as_bytes()], to))
+    expires_at_ms
+        .map_or(Ok(()), |ms| request(&[b"PEXPIREAT", &key, ms.min(i64::MAX as u64).to_string().as_bytes()], to))
 }
 
 /// Writes `HPEXPIREAT` for those of a hash's `rows` that have a TTL. Fields that expire together share a request.
@@ -227,15 +233,15 @@ fn write_field_ttls(
     frozen: &Frozen,
     to: &mut impl Write,
 ) -> io::Result<()> {
-    let mut by_end = BTreeMap::<u64, Vec<Words>>::new();
+    let mut by_expiry = BTreeMap::<u64, Vec<Words>>::new();
     for (name, deadline) in rows.iter().filter_map(|row| field_deadline(row)) {
-        by_end.entry(frozen.to_unix_ms(deadline).min(MAX_FIELD_END_MS)).or_default().push(vec![name.to_vec()]);
+        by_expiry.entry(frozen.to_unix_ms(deadline).min(MAX_FIELD_EXPIRY_MS)).or_default().push(vec![name.to_vec()]);
     }
-    for (end_ms, names) in by_end {
-        for some in split(key, &names, max_bytes.saturating_sub(3 * OVERHEAD_BYTES)) {
-            let (end_ms, count) = (end_ms.to_string(), some.len().to_string());
-            let mut words = vec![b"HPEXPIREAT", key, end_ms.as_bytes(), b"FIELDS", count.as_bytes()];
-            words.extend(some.iter().flatten().map(Vec::as_slice));
+    for (expires_at_ms, names) in by_expiry {
+        for batch in split(key, &names, max_bytes.saturating_sub(3 * OVERHEAD_BYTES)) {
+            let (expires_at_ms, count) = (expires_at_ms.to_string(), batch.len().to_string());
+            let mut words = vec![b"HPEXPIREAT", key, expires_at_ms.as_bytes(), b"FIELDS", count.as_bytes()];
+            words.extend(batch.iter().flatten().map(Vec::as_slice));
             request(&words, to)?;
         }
     }
@@ -245,14 +251,15 @@ fn write_field_ttls(
 /// Writes the requests that recreate a stream's pending entries. They must precede the rest of the stream. Returns the
 /// names of the consumer groups that these requests create.
 ///
-/// `XCLAIM` ignores an ID that is not in the stream, but an entry can be pending although it was deleted. So a
-/// placeholder entry is added for each ID and claimed, and the placeholders are removed afterwards. This works only
-/// before the real entries are added, because `XADD` needs increasing IDs.
+/// A pending entry is recreated with `XCLAIM`, which ignores an ID that is not in the stream. But an entry can still be
+/// pending after it was deleted. So for each pending ID, a placeholder entry is added and then claimed. The
+/// placeholders are removed afterwards. This works only before the real entries are added, because `XADD` needs
+/// increasing IDs.
 ///
-/// `part` begins with the stream's first item, and `next` is the position of the following chunk.
-fn write_pending(
+/// `chunk` begins with the stream's first item, and `next` is the position of the following chunk.
+fn write_pending_entries(
     (database, key): (usize, &[u8]),
-    (part, next): (&[u8], u64),
+    (chunk, next): (&[u8], u64),
     frozen: &Frozen,
     to: &mut impl Write,
 ) -> io::Result<BTreeSet<Vec<u8>>> {
@@ -266,9 +273,9 @@ fn write_pending(
         Ok(requests.map_err(io::Error::other)?.pop().filter(|words| words[0] == b"XCLAIM"))
     };
     let mut groups = BTreeSet::new();
-    for_each_item((database, key), (part, next), frozen, |rows| {
-        // Pending entries are a stream's last rows, in the order of their groups. So an item has none unless its last
-        // row is one.
+    for_each_item((database, key), (chunk, next), frozen, |rows| {
+        // Pending entries are a stream's last rows, in the order of their groups. So if an item's last row is not a
+        // pending entry, the item has no pending entries.
         if rows.last().map_or(Ok(None), |last| claim(last))?.is_none() {
             return Ok(());
         }
@@ -290,16 +297,17 @@ fn write_pending(
     Ok(groups)
 }
 
-/// Calls `visit` with the rows of each item of a collection. The arguments are those of [`write_pending`].
+/// Calls `visit` with the rows of each item of the stream or hash `key`. Starts with the item at the beginning of
+/// `chunk`, and stops at the first item of another key. `next` is the position of the following chunk.
 fn for_each_item(
     (database, key): (usize, &[u8]),
-    (part, mut next): (&[u8], u64),
+    (chunk, mut next): (&[u8], u64),
     frozen: &Frozen,
     mut visit: impl FnMut(&[&[u8]]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut part = Cow::from(part);
+    let mut chunk = Cow::from(chunk);
     loop {
-        let mut rest = &part[..];
+        let mut rest = &chunk[..];
         while !rest.is_empty() {
             let (item, after) = unpack(rest).map_err(io::Error::other)?;
             rest = after;
@@ -311,17 +319,19 @@ fn for_each_item(
         if next >= frozen.end_number() {
             return Ok(());
         }
-        let (bytes, after) = frozen.encode_chunk(next, PART_BYTES);
-        (part, next) = (bytes.into(), after);
+        let (bytes, after) = frozen.encode_chunk(next, CHUNK_BYTES);
+        (chunk, next) = (bytes.into(), after);
     }
 }
 
-/// Writes rows of a stream, except for what [`write_pending`] has written.
+/// Writes the requests for `rows` of a stream. `is_first` means that they are the stream's first rows.
+/// [`write_pending_entries`] has already written the pending entries, so they are skipped. It has also created the
+/// consumer groups in `created_groups`, so these get `XGROUP SETID` instead of `XGROUP CREATE`.
 fn write_stream(
     key: &[u8],
     rows: &[&[u8]],
     mut is_first: bool,
-    early_groups: &BTreeSet<Vec<u8>>,
+    created_groups: &BTreeSet<Vec<u8>>,
     frozen: &Frozen,
     to: &mut impl Write,
 ) -> io::Result<()> {
@@ -331,7 +341,7 @@ fn write_stream(
             let mut words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             match words[..] {
                 [b"XCLAIM", ..] => continue,
-                [b"XGROUP", b"CREATE", _, group, ..] if early_groups.contains(group) => words[1] = b"SETID",
+                [b"XGROUP", b"CREATE", _, group, ..] if created_groups.contains(group) => words[1] = b"SETID",
                 _ => {}
             }
             request(&words, to)?;
@@ -364,9 +374,9 @@ fn write_elements(
     max_bytes: usize,
     to: &mut impl Write,
 ) -> io::Result<()> {
-    split(key, elements, max_bytes).try_for_each(|some| {
+    split(key, elements, max_bytes).try_for_each(|batch| {
         let mut words = vec![command, key];
-        words.extend(some.iter().flatten().map(Vec::as_slice));
+        words.extend(batch.iter().flatten().map(Vec::as_slice));
         request(&words, to)
     })
 }

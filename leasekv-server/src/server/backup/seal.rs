@@ -2,7 +2,8 @@
 //!
 //! Both are `ECHO` requests, so they change nothing when the backup is replayed. The first one names the format. The
 //! last one has the number of keys, and the SHA-256 of all bytes before it. The `--dump` process adds both requests to
-//! the stream that it receives. The server does not, because it may run an earlier release that lacks this feature.
+//! the stream that it receives from the server. The server does not add them, so that this also works with a server of
+//! an earlier release.
 
 use std::io::{self, Write};
 
@@ -13,7 +14,7 @@ use super::requests::request;
 /// The command of the first and the last request. No other request has it.
 pub(super) const COMMAND: &[u8] = b"ECHO";
 /// The text of the first request in format 1.
-pub(super) const BEGINNING: &[u8] = b"leasekv backup, format 1";
+pub(super) const FORMAT_1_HEADING: &[u8] = b"leasekv backup, format 1";
 
 /// The number of keys and the checksum of a backup so far.
 #[derive(Clone)]
@@ -43,7 +44,7 @@ impl Tally {
     }
 
     /// The text of the last request.
-    pub(super) fn end(&self) -> String {
+    pub(super) fn closing_text(&self) -> String {
         format!("leasekv backup ends: keys={} sha256={}", self.keys, self.checksum())
     }
 }
@@ -54,41 +55,42 @@ pub(crate) struct Sealer<W> {
     to: W,
     tally: Tally,
     /// The text of the first request, until that is written.
-    beginning: Option<Vec<u8>>,
-    /// The part of the current line that was received so far: a RESP header, or a command's name. Arguments are
-    /// skipped.
+    heading: Option<Vec<u8>>,
+    /// The part of the current line that was received so far. Only RESP headers and command names are collected here;
+    /// the bytes of arguments are skipped.
     line: Vec<u8>,
     /// The number of lines since the beginning of the current request.
     lines: usize,
     /// The number of bytes of the current argument that remain to be skipped.
-    skipped: usize,
+    bytes_to_skip: usize,
 }
 
 impl<W: Write> Sealer<W> {
     /// `heading` is the text of the first request: the format and the [label](super::label), which says when and from
     /// where the backup was made. `None` selects format 1, which has no label.
     pub(crate) fn new(heading: Option<&str>, to: W) -> Sealer<W> {
-        let beginning = heading.map_or(BEGINNING, str::as_bytes).to_vec();
-        Sealer { to, tally: Tally::new(), beginning: Some(beginning), line: Vec::new(), lines: 0, skipped: 0 }
+        let heading = heading.map_or(FORMAT_1_HEADING, str::as_bytes).to_vec();
+        Sealer { to, tally: Tally::new(), heading: Some(heading), line: Vec::new(), lines: 0, bytes_to_skip: 0 }
     }
 
     /// Writes the last request. Call this only if all keys were written.
     pub(crate) fn end(mut self) -> io::Result<()> {
         self.begin()?;
-        request(&[COMMAND, self.tally.end().as_bytes()], &mut self.to)?;
+        request(&[COMMAND, self.tally.closing_text().as_bytes()], &mut self.to)?;
         self.to.flush()
     }
 
+    /// Writes the first request, unless it is already written.
     fn begin(&mut self) -> io::Result<()> {
-        self.beginning.take().map_or(Ok(()), |text| request(&[COMMAND, &text], self))
+        self.heading.take().map_or(Ok(()), |text| request(&[COMMAND, &text], self))
     }
 
     /// Finds the command names in a RESP stream that may be split at any byte, and counts the keys. In each request,
     /// line 1 is the array header, line 2 is the length of the command's name, and line 3 is that name.
     fn count_requests(&mut self, mut bytes: &[u8]) {
         loop {
-            let skipped = self.skipped.min(bytes.len());
-            self.skipped -= skipped;
+            let skipped = self.bytes_to_skip.min(bytes.len());
+            self.bytes_to_skip -= skipped;
             let Some((&byte, rest)) = bytes[skipped..].split_first() else {
                 return;
             };
@@ -104,7 +106,7 @@ impl<W: Write> Sealer<W> {
                 (command, 3) => self.tally.add_request(command),
                 (line, _) => {
                     let length = line.strip_prefix(b"$").and_then(number);
-                    self.skipped = length.unwrap_or(0).saturating_add(2);
+                    self.bytes_to_skip = length.unwrap_or(0).saturating_add(2);
                 }
             }
             self.line.clear();

@@ -8,12 +8,13 @@ use crate::member::clients::request::ConnectionId;
 
 #[derive(Debug, Default)]
 pub(super) struct Broadcasts {
+    /// The clients of each prefix.
     clients: BTreeMap<Key, BTreeSet<ConnectionId>>,
     /// The number of prefixes of each length. A changed key needs one lookup for each length, instead of one comparison
     /// for each prefix.
     lengths: BTreeMap<usize, usize>,
-    /// By prefix, the keys that the current log entry has changed. The value for a key is the client to skip: one that
-    /// uses `NOLOOP`, and is the only client that has changed the key.
+    /// By prefix, the keys that the current log entry has changed. If only one client has changed a key, and that
+    /// client uses `NOLOOP`, it is stored with the key, because it must get no invalidation for the key.
     changed: BTreeMap<Key, BTreeMap<Key, Option<ConnectionId>>>,
 }
 
@@ -42,12 +43,13 @@ impl Broadcasts {
 
     /// Records that `key` has changed. `skipped` is the writer, if it uses `NOLOOP` and so wants no invalidation.
     pub(super) fn note_change(&mut self, key: &[u8], skipped: Option<ConnectionId>) {
-        let mut shared = None;
+        let mut shared_key = None;
         for (length, _) in self.lengths.range(..=key.len()) {
             if let Some((prefix, _)) = self.clients.get_key_value(&key[..*length]) {
-                let key = Key::clone(shared.get_or_insert_with(|| Key::from(key)));
-                let known = self.changed.entry(Key::clone(prefix)).or_default().entry(key).or_insert(skipped);
-                known.take_if(|earlier| Some(*earlier) != skipped);
+                let key = Key::clone(shared_key.get_or_insert_with(|| Key::from(key)));
+                let sole_writer = self.changed.entry(Key::clone(prefix)).or_default().entry(key).or_insert(skipped);
+                // If different clients have changed the key, nobody is skipped.
+                sole_writer.take_if(|earlier| Some(*earlier) != skipped);
             }
         }
     }

@@ -28,7 +28,7 @@ use crate::redis::transaction::commands;
 use crate::redis::{Args, Kind, Spec};
 use leasekv::consensus::bytes;
 
-/// Whether a request with this reply may have read anything.
+/// Whether a request with this reply may have read anything. An aborted transaction and an unknown script have not.
 pub(super) fn may_have_read(spec: &Spec, reply: &[u8]) -> bool {
     match spec.op {
         Op::Exec => Shape::of(reply) == Shape::Array,
@@ -85,7 +85,7 @@ impl Accesses {
     }
 }
 
-/// The keys that one request has read.
+/// The keys that one request has read, divided into those to track and those that the request has itself overwritten.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     /// The keys whose current values the reply may show, in the order in which they were read.
@@ -118,10 +118,10 @@ impl Footprint {
             if !spec.is_script(args) {
                 footprint.add(spec, args, &is_changed);
             } else if scripts.first() == Some(&at) || scripts.last() == Some(&at) {
-                // `accesses` does not say which script of a transaction made which call. So count all accesses at both
-                // the first and the last script. Each read then counts as early and as late as it can have happened,
-                // and so does each write, which covers every real order. That can cause a needless invalidation, but
-                // never misses one.
+                // `accesses` does not say which script of a transaction made which call. So replay all accesses twice:
+                // at the first script, and at the last script. Each access then appears at both the earliest and the
+                // latest point at which it can have happened, which covers every possible order. This can cause a
+                // needless invalidation, but never misses one.
                 for access in accesses.iter().flat_map(|known| &known.all) {
                     match access {
                         Access::ReadDeclared => {
@@ -134,6 +134,7 @@ impl Footprint {
                 }
             }
         }
+        // Keep only the keys that were not overwritten, each of them once.
         footprint.read.retain(|key| footprint.current.remove(key));
         footprint
     }

@@ -13,8 +13,8 @@
 //! Invalidations go into the same stream as the replies, always after the replies that they invalidate.
 //!
 //! The leader may run requests in a *trial*, and log only the resulting writes, the *outcome*. Such a *tried* request
-//! is not in the log itself, so the three steps happen when its writes are applied. They are identified by their byte
-//! range in the outcome. The request's reply is released only when the whole outcome is applied, so the invalidations
+//! is not in the log itself, so the three steps happen when its writes are applied. A request's writes are identified
+//! by their byte range in the outcome. Its reply is sent only when the whole outcome is applied, so the invalidations
 //! are held back until then.
 //!
 //! As in Redis, a key is tracked by its name alone, whatever its database.
@@ -24,7 +24,7 @@
 //! | `table` | the keys that clients have read |
 //! | `broadcasts` | the prefixes of clients in `BCAST` mode |
 //! | `footprint` | the keys that a request has read |
-//! | this one | the tracking clients, and the order of reads, changes and invalidations |
+//! | this module | the tracking clients, and the order of reads, changes and invalidations |
 
 mod broadcasts;
 mod footprint;
@@ -107,11 +107,11 @@ impl Tried {
 
 /// The tracking client whose request is being applied.
 #[derive(Debug)]
-pub(super) struct Author {
+pub(super) struct ActiveClient {
     connection: ConnectionId,
     skips_own_writes: bool,
-    /// The keys that the request has changed, each with a flag. The flag is `true` if the table listed this client as a
-    /// reader of the key. Without `NOLOOP`, the client's invalidation for that key is then already queued.
+    /// The keys that the request has changed. The value is `true` if the table listed this client as a reader of the
+    /// key. In that case, the client's invalidation for the key is already queued, unless the client uses `NOLOOP`.
     changed: BTreeMap<Box<[u8]>, bool>,
 }
 
@@ -126,9 +126,9 @@ pub(crate) struct Tracking {
     pub max_keys: Cell<usize>,
     pub max_bytes: usize,
     broadcasts: Broadcasts,
-    author: Option<Author>,
+    active_client: Option<ActiveClient>,
     /// Invalidations that have not been added to the replies yet.
-    due: Vec<(ConnectionId, Invalidation)>,
+    pending: Vec<(ConnectionId, Invalidation)>,
     /// The tried requests whose writes are not all applied yet.
     tried: VecDeque<Tried>,
     /// How many bytes of the current outcome are applied. `None` unless tried requests are waiting for their replies.
@@ -146,8 +146,8 @@ impl Default for Tracking {
             max_keys: Cell::new(DEFAULT_MAX_KEYS),
             max_bytes: usize::MAX,
             broadcasts: Broadcasts::default(),
-            author: None,
-            due: Vec::new(),
+            active_client: None,
+            pending: Vec::new(),
             tried: VecDeque::new(),
             applied_bytes: None,
             calls: Vec::new(),
@@ -188,8 +188,8 @@ impl Tracking {
 
     /// Call this before a [tracked or monitored](Interest) request runs, or before its first write is applied.
     pub(crate) fn begin_request(&mut self, request: &Submitted, keyspace: &Keyspace) {
-        self.collect(keyspace);
-        self.author = self.modes.get(&request.connection).map(|mode| Author {
+        self.process_changes(keyspace);
+        self.active_client = self.modes.get(&request.connection).map(|mode| ActiveClient {
             connection: request.connection,
             skips_own_writes: mode.skips_own_writes,
             changed: BTreeMap::new(),
@@ -209,6 +209,8 @@ impl Tracking {
         self.end(request, args, may_have_read(request.spec, reply), scripts, keyspace);
     }
 
+    /// Implements [`end_request`](Self::end_request). `may_have_read` is `false` if the reply shows that the request
+    /// has read nothing, as after an aborted transaction.
     fn end(
         &mut self,
         request: &Submitted,
@@ -217,14 +219,14 @@ impl Tracking {
         scripts: Option<Scripts>,
         keyspace: &Keyspace,
     ) {
-        self.collect(keyspace);
+        self.process_changes(keyspace);
         let (calls, reported) = match scripts {
             Some(Scripts::Recorded(calls)) => (Some(calls), None),
             Some(Scripts::Reported(accesses)) => (None, Some(accesses)),
             None => (None, None),
         };
         let (connection, changed) =
-            (request.connection, self.author.take().map(|author| author.changed).unwrap_or_default());
+            (request.connection, self.active_client.take().map(|client| client.changed).unwrap_or_default());
         if request.interest.tracks_reads
             && may_have_read
             && let Some(mode) = self.modes.get(&connection)
@@ -239,9 +241,9 @@ impl Tracking {
                 // The reply may show old values of the keys that the request has overwritten. Invalidate those keys,
                 // unless that is already done.
                 let unreported = footprint.overwritten.into_iter().filter(|key| changed.get(&**key) == Some(&false));
-                self.due.extend(unreported.map(|key| (connection, Invalidation::Keys([key].into()))));
+                self.pending.extend(unreported.map(|key| (connection, Invalidation::Keys([key].into()))));
                 if footprint.is_incomplete && !changed.is_empty() {
-                    self.due.push((connection, Invalidation::All));
+                    self.pending.push((connection, Invalidation::All));
                 }
             }
             if footprint.is_incomplete {
@@ -284,8 +286,9 @@ impl Tracking {
         }
     }
 
-    /// Call this once an entry is applied and its requests have their replies. The exception is `served`: the blocked
-    /// pops, such as `BLPOP`, that got an element in the entry's trial. They are answered after this call.
+    /// Delivers the invalidations for an entry. Call this once the entry is applied and its requests have their
+    /// replies. Only the pops in `served` are answered after this call. These are blocked pops, such as `BLPOP`, that
+    /// got an element in the entry's trial.
     ///
     /// As in Redis, the client of a served pop gets the invalidations for the entry's changes before it gets its
     /// element. But if the pop is a move, such as `BLMOVE`, the invalidation of its destination key is held back, so
@@ -295,14 +298,17 @@ impl Tracking {
             self.advance_to(usize::MAX, keyspace);
         }
         if self.is_on() {
-            self.author = None;
-            self.collect(keyspace);
-            self.broadcasts.take_invalidations(&mut self.due);
+            self.active_client = None;
+            self.process_changes(keyspace);
+            self.broadcasts.take_invalidations(&mut self.pending);
             let destinations = served.destinations();
-            let own = |to: &_| destinations.get(to).map(|key| Invalidation::Keys([Key::from(*key)].into()));
-            let held = self.due.extract_if(.., |(to, what)| own(to).as_ref() == Some(what)).collect();
+            let of_destination = |to: &_| destinations.get(to).map(|key| Invalidation::Keys([Key::from(*key)].into()));
+            let held = self
+                .pending
+                .extract_if(.., |(to, invalidation)| of_destination(to).as_ref() == Some(invalidation))
+                .collect();
             self.deliver(replies);
-            self.due = held;
+            self.pending = held;
         }
     }
 
@@ -324,7 +330,9 @@ impl Tracking {
     /// Adds the pending invalidations to `replies`, unless they could overtake the reply to a tried request.
     pub(crate) fn deliver(&mut self, replies: &mut Replies) {
         if self.applied_bytes.is_none() {
-            std::mem::take(&mut self.due).into_iter().for_each(|(to, what)| replies.invalidate(to, what));
+            std::mem::take(&mut self.pending)
+                .into_iter()
+                .for_each(|(to, invalidation)| replies.invalidate(to, invalidation));
         }
     }
 
@@ -338,29 +346,31 @@ impl Tracking {
         reader: ConnectionId,
         keyspace: &Keyspace,
         replies: &mut Replies,
-    ) -> Option<Author> {
+    ) -> Option<ActiveClient> {
         if self.modes.contains_key(&reader) {
-            self.collect(keyspace);
-            self.due.extract_if(.., |(to, _)| *to == reader).for_each(|(to, what)| replies.invalidate(to, what));
+            self.process_changes(keyspace);
+            self.pending
+                .extract_if(.., |(to, _)| *to == reader)
+                .for_each(|(to, invalidation)| replies.invalidate(to, invalidation));
         }
-        self.author.take()
+        self.active_client.take()
     }
 
     /// Restores the request that was being applied before [`interrupt`](Self::interrupt), if any.
-    pub(super) fn resume(&mut self, author: Option<Author>) {
-        self.author = author;
+    pub(super) fn resume(&mut self, active_client: Option<ActiveClient>) {
+        self.active_client = active_client;
     }
 
     /// Turns the changes that the keyspace has recorded since the last call into pending invalidations.
-    fn collect(&mut self, keyspace: &Keyspace) {
+    fn process_changes(&mut self, keyspace: &Keyspace) {
         keyspace.take_changes(|change| match change {
             Change::Flushed => self.invalidate_all(),
             Change::Expired(key) => _ = self.invalidate(&key, None),
             Change::Written(key) => {
-                let own = self.author.as_ref().map(|author| (author.connection, author.skips_own_writes));
-                let readers = self.invalidate(&key, own.and_then(|(connection, skips)| skips.then_some(connection)));
-                if let Some(author) = &mut self.author {
-                    *author.changed.entry(key).or_default() |= readers.contains(&author.connection);
+                let writer = self.active_client.as_ref().map(|client| (client.connection, client.skips_own_writes));
+                let readers = self.invalidate(&key, writer.and_then(|(connection, skips)| skips.then_some(connection)));
+                if let Some(active_client) = &mut self.active_client {
+                    *active_client.changed.entry(key).or_default() |= readers.contains(&active_client.connection);
                 }
             }
         });
@@ -370,7 +380,7 @@ impl Tracking {
     /// that had read the key.
     fn invalidate(&mut self, key: &[u8], skipped: Option<ConnectionId>) -> table::Readers {
         let affected = self.with_unknown_keys.extract_if(.., |connection| Some(*connection) != skipped);
-        self.due.extend(affected.map(|connection| (connection, Invalidation::All)));
+        self.pending.extend(affected.map(|connection| (connection, Invalidation::All)));
         self.broadcasts.note_change(key, skipped);
         let Some((key, readers)) = self.table.remove(key) else {
             return table::Readers::new();
@@ -379,20 +389,22 @@ impl Tracking {
         readers
     }
 
+    /// Queues an invalidation of `key` for those `readers` that still track keys, and are not in `BCAST` mode.
     fn notify_readers(&mut self, key: Key, readers: impl Iterator<Item = ConnectionId>) {
         let invalidation = Invalidation::Keys([key].into());
         let readers = readers.filter(|reader| self.modes.get(reader).is_some_and(|mode| mode.prefixes.is_empty()));
-        self.due.extend(readers.map(|reader| (reader, invalidation.clone())));
+        self.pending.extend(readers.map(|reader| (reader, invalidation.clone())));
     }
 
     fn invalidate_all(&mut self) {
         // Invalidating everything supersedes the pending invalidations. Replacing them keeps the list short, however
         // often a script flushes.
-        self.due = self.modes.keys().map(|connection| (*connection, Invalidation::All)).collect();
+        self.pending = self.modes.keys().map(|connection| (*connection, Invalidation::All)).collect();
         self.table = Table::default();
         self.with_unknown_keys.clear();
     }
 
+    /// Removes and invalidates the oldest keys until the table is within its limits.
     fn shrink_table(&mut self) {
         let max_keys = Some(self.max_keys.get()).filter(|max| *max > 0).unwrap_or(usize::MAX);
         while (self.table.len() > max_keys || self.table.bytes() > self.max_bytes)

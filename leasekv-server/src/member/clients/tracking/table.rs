@@ -8,7 +8,8 @@ use crate::member::clients::replies::Key;
 use crate::member::clients::request::ConnectionId;
 
 /// The memory of a key in the table, besides its name and its readers.
-const KEY_BYTES: usize = 192;
+const KEY_OVERHEAD_BYTES: usize = 192;
+/// The memory of one reader. It is doubled, because a list of readers has spare capacity.
 const READER_BYTES: usize = 2 * size_of::<ConnectionId>();
 
 /// The clients that have read a key, sorted by ID. Some of them may have stopped tracking since.
@@ -35,11 +36,11 @@ impl Table {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.name_bytes + self.len() * KEY_BYTES + self.items * READER_BYTES
+        self.name_bytes + self.len() * KEY_OVERHEAD_BYTES + self.items * READER_BYTES
     }
 
-    /// Records that `reader` has read `key`. Before the key's list of readers is reallocated, the clients for which
-    /// `is_tracking` returns `false` are removed from it.
+    /// Records that `reader` has read `key`. Clients that have stopped tracking are removed from a key's list only when
+    /// that list is full, so that the cleanup costs little per call. `is_tracking` returns `false` for such clients.
     pub(super) fn add(&mut self, key: Key, reader: ConnectionId, is_tracking: impl Fn(ConnectionId) -> bool) {
         let Some((_, readers)) = self.by_name.get_mut(&key) else {
             self.name_bytes += key.len();
