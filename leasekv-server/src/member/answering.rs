@@ -8,7 +8,8 @@
 //! 2. Direct requests with a trial already have their replies. These are sent in [`ApplyHooks::end_entry`], after the
 //!    outcome has been applied.
 //! 3. Forwarded requests follow a mark that identifies them. [`ApplyHooks::intercept`] shows each write to the
-//!    [`Origin`], which recognizes the requests of this member and answers them.
+//!    [`Origin`], the component that tracks the requests which this member has forwarded. It recognizes those requests
+//!    and answers them.
 //!
 //! Terms:
 //!
@@ -29,10 +30,10 @@ use crate::redis::keyspace::waiting::may_add_entries;
 use crate::redis::marks::{Mark, PositionMark};
 use crate::redis::{Keyspace, Spec};
 
-/// Limits the work for blocked `XREAD`s in one entry. A *reader* is a client that is blocked in `XREAD`. If it waits
-/// for an ID far in the future, it is examined after each write to its stream, without result. After this many such
-/// examinations, all readers wait for the end of the entry.
-const MAX_EXAMINED_IN_VAIN: usize = 1_000;
+/// Limits the work for blocked `XREAD`s in one entry. A *reader* is a client that is blocked in `XREAD`. A reader that
+/// waits for a stream ID far in the future is checked after each write to its stream, and finds no data each time.
+/// After this many such checks, all readers wait for the end of the entry.
+const MAX_EMPTY_CHECKS: usize = 1_000;
 
 /// This member's clients, while one entry is applied.
 pub(super) struct Answering<'m> {
@@ -52,19 +53,19 @@ pub(super) struct Answering<'m> {
 /// and never in the middle of a transaction or a script.
 #[derive(Default)]
 pub(super) struct Readers {
-    /// Whether each write after the last mark is a whole request. If not, the writes may be an outcome, in which
+    /// Whether each write after the last mark is a whole request. If `false`, the writes may be an outcome, in which
     /// several writes can belong to one transaction or script. Readers are then served only at the next mark.
     is_between_requests: bool,
     /// Whether a write may have added to a stream since the readers were last examined.
     may_have_data: bool,
-    examined_in_vain: usize,
+    empty_checks: usize,
 }
 
 impl Readers {
     /// Answers the blocked readers that have data. Call this only between two requests.
     fn serve(&mut self, clients: &mut Clients, keyspace: &mut Keyspace) {
-        if self.examined_in_vain < MAX_EXAMINED_IN_VAIN && std::mem::take(&mut self.may_have_data) {
-            self.examined_in_vain += clients.serve_readers(keyspace);
+        if self.empty_checks < MAX_EMPTY_CHECKS && std::mem::take(&mut self.may_have_data) {
+            self.empty_checks += clients.serve_readers(keyspace);
         }
     }
 }
@@ -80,9 +81,9 @@ impl ApplyHooks for Answering<'_> {
     /// bytes at the start of `writes` it has handled. That is 0 if another member proposed the entry, or if the
     /// requests already ran in a trial.
     fn run_direct_requests<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
-        // The entry's timestamp may have expired a list or sorted set whose elements were due to blocked pops, such as
-        // `BLPOP`. Time out those pops before running the requests. Otherwise a pop that only begins to wait in this
-        // entry could be timed out with them.
+        // The entry's timestamp may have expired a list or sorted set whose elements blocked pops, such as `BLPOP`,
+        // were about to take. Time out those pops before running the requests. Otherwise a pop that only begins to wait
+        // in this entry could be timed out with them.
         self.clients.note_expired(keyspace);
         let Some(proposal) = self.proposal.as_ref().filter(|proposal| proposal.tried.is_none()) else {
             return 0;
@@ -99,8 +100,9 @@ impl ApplyHooks for Answering<'_> {
         let mut number = 0;
         run_each(keyspace, next, |keyspace, spec, args, request| {
             number += 1;
-            // If too many replies are unsent, the read is paused, and runs in a later iteration of the event loop. That
-            // is not allowed if its connection has a later write in this entry, because the write would run first.
+            // If too many replies are unsent, the read is paused, and runs in a later iteration of the event loop. A
+            // read must not be paused if its connection has a later write in this entry, because that write would
+            // overtake the read.
             if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
                 return self.clients.paused.push((*request).clone(), args);
             }
@@ -145,7 +147,7 @@ impl ApplyHooks for Answering<'_> {
         }
         self.clients.note_entry(keyspace);
         self.clients.note_expired(keyspace);
-        self.readers.examined_in_vain = 0;
+        self.readers.empty_checks = 0;
         self.readers.serve(self.clients, keyspace);
     }
 }

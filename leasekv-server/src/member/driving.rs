@@ -18,8 +18,8 @@ use leasekv::id::Id;
 
 impl Member {
     /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. A new leader
-    /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
-    /// stop waiting too soon.
+    /// waits out the old leader's lease, counting from the arrival of the last entry; if `now` were before the arrival,
+    /// the new leader would stop waiting too soon.
     ///
     /// Once a leader's log is found to contradict this member's committed entries, all Raft messages are
     /// dropped, so that those entries are not overwritten.
@@ -30,7 +30,7 @@ impl Member {
             return;
         }
         // Find a lower bound for when the message was sent. A follower sends the leader probes, which the leader
-        // echoes. Messages arrive in order, so this one was sent after the last echoed probe. Old log versions have no
+        // echoes. Messages arrive in order, so `message` was sent after the last echoed probe. Old log versions have no
         // probes; there, assume that the message had no delay.
         let echoed = if forwarding::has_probes(&self.core) {
             self.forwarding.health.echoed_probe_sent_at(message.term)
@@ -136,8 +136,9 @@ impl Member {
         self.proposer.note_link_opened();
     }
 
-    /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call
-    /// this before each [turn](Self::advance_timed).
+    /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. `peers`
+    /// gets the current Raft state, and the member acts on what the other members have reported. Call this before each
+    /// [turn](Self::advance_timed).
     pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
         let Member { core, forwarding, space, format, configurator, succession, freshness, lost_leader, .. } = self;
         core.set_clock(now);
@@ -151,7 +152,7 @@ impl Member {
         if peers.take_failover_request() == Some(core.consensus.term().0) {
             succession.begin_transfer(None, handover_timeout, core);
         }
-        succession.leave_broken_disk(peers, handover_timeout, core);
+        succession.hand_over_if_disk_broken(peers, handover_timeout, core);
         core.log_time.note_reports(peers);
         core.disk = peers.disk(core.id());
         space.lacks_disk = peers.lacks_disk_space();

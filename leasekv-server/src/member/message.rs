@@ -46,8 +46,8 @@ pub enum Message {
     /// From the leader: this entry is committed.
     Committed(LogId),
     /// To all members: a client of the sender is blocked in a pop, such as `BLPOP`. The receivers leave an element for
-    /// that client before they serve their own later ones. `position` identifies the pop among the sender's blocked
-    /// requests; it is not a log position.
+    /// that client before they serve their own clients that blocked later. `position` identifies the pop among the
+    /// sender's blocked requests; it is not a log position.
     Claim { position: u64, claim: Claim },
     /// To all members: withdraws the `Claim` with this `position`, because its client is no longer blocked.
     Release { position: u64 },
@@ -79,7 +79,7 @@ pub struct Parcel {
     pub(crate) appendix: Option<Appendix>,
 }
 
-/// The message that a [`Parcel`] carries. In effect, these are further variants of [`Message`].
+/// The message that a [`Parcel`] carries. In effect, the variants of this enum are further variants of [`Message`].
 ///
 /// [`Message`] is a public enum, so adding a variant would be a breaking change. Newer messages are therefore encoded
 /// as parcels without requests, which earlier releases ignore. In such a parcel, `first` selects the kind of message,
@@ -88,7 +88,7 @@ pub struct Parcel {
 pub(super) enum ParcelContent {
     /// To the leader: requests for the log.
     Requests(Parcel),
-    /// From the leader: the answer to [`Appendix::Tracked`].
+    /// From the leader: the keys that scripts have used, in response to [`Appendix::Tracked`].
     Accesses(Vec<(u64, u64, Accesses)>),
     /// To the other followers: a health report, which says that the sender is serving its clients. `has_delay` means
     /// that it sees queueing delay on its link to the leader. See [`health`](super::health).
@@ -98,8 +98,9 @@ pub(super) enum ParcelContent {
     /// From the leader: the echo of such a probe, with the same padding.
     PaddedEcho { number: u64 },
     /// To any peer, as the first message on a new link: the sender's estimate of the clock by which keys expire,
-    /// extrapolated from an earlier term (the parcel's `term`). An election can set that clock back. A peer that was
-    /// frozen during the election needs this value to measure its freeze. See `forwarding/freezes.rs`.
+    /// extrapolated from an earlier term (the parcel's `term`). A peer measures by that clock how long its process was
+    /// frozen. An election can set the clock back, so a peer that was frozen during the election needs this value. See
+    /// `forwarding/freezes.rs`.
     FormerTime { ms: u64 },
 }
 

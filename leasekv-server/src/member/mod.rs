@@ -10,10 +10,11 @@
 //! support the latest version, the leader logs a switch to it. The switch applies to all later entries, and cannot be
 //! undone.
 //!
-//! This module must not use a socket, read a clock, start a thread or open a file. The module `redis` defines requests,
-//! replies and the keyspace; `consensus` replicates the log.
+//! This module must not use a socket, read a clock, start a thread or open a file. The sibling module `redis` defines
+//! requests, replies and the keyspace; `consensus` replicates the log.
 //!
-//! A [`Member`] consists of components. Each owns its state, and borrows what else it needs, but never the `Member`.
+//! A [`Member`] consists of components. Each component owns its state. It may borrow other components, but never the
+//! whole `Member`.
 //!
 //! | module | contents |
 //! | --- | --- |

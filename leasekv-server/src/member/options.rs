@@ -13,7 +13,7 @@ pub(super) const WORK_PER_TURN: Duration = Duration::from_millis(50);
 
 /// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
 /// backlog from stalling the loop.
-pub(super) const APPLIED_AT_ONCE: Budget = Budget { usual: 1 << 20, least: 1 };
+pub(super) const APPLIED_BYTES_PER_TURN: Budget = Budget { usual: 1 << 20, least: 1 };
 
 /// A cluster member's timeouts and limits.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,7 +24,7 @@ pub struct Options {
     /// but needs more renewals, and each renewal costs a disk sync.
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
-    /// error before that.
+    /// error reply before their own timeout.
     pub leader_wait_timeout: Duration,
     /// The maximum time that a request waits while nothing is committed. Keep it long enough for several syncs on a
     /// slow disk, because a timeout leaves the client unsure whether its write took effect.
@@ -35,8 +35,9 @@ pub struct Options {
     /// The size at which an entry takes no further requests, in bytes. If the writes of one request, such as a script,
     /// exceed this size, they are split over several entries.
     pub entry_bytes: usize,
-    /// A higher limit that replaces `max_in_flight` if the next entry is full, or its requests have waited long enough.
-    /// If the unapplied entries are small, up to four times this number is allowed.
+    /// A higher limit that replaces `max_in_flight` in two cases: the next entry is full, or commits are slow and the
+    /// leader creates entries at even intervals instead of waiting for them. If the unapplied entries are small, up to
+    /// four times this number is allowed.
     pub max_full_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.

@@ -38,8 +38,8 @@ use leasekv::id::Id;
 enum Way {
     /// Discard the request, because its connection has been closed.
     Drop,
-    /// Queue the request behind the paused reads of its connection. Those wait until the client has received its
-    /// earlier replies.
+    /// Queue the request behind the paused reads of its connection. A read is *paused* until the client has received
+    /// its earlier replies.
     Pause,
     /// Run the read now on the leader. It is linearizable.
     Read,
@@ -98,20 +98,20 @@ impl Member {
     }
 
     /// Decides how a new pop begins. It either runs as a write at once, or first runs as a read that [only
-    /// checks](Submitted::only_checks) its arguments and keys. After such a check, it queues behind older pops, and
-    /// runs as a write when it is woken. The check keeps a pop that finds no data out of the log.
+    /// checks](Submitted::only_checks) its arguments and keys. After such a check, the pop queues behind older pops,
+    /// and runs as a write when it is woken. The check keeps a pop that finds no data out of the log.
     fn admit_pop(&mut self, request: &mut Submitted, args: &[&[u8]]) {
         let (keyspace, version) = (self.core.keyspace(), self.core.version());
         let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
             return;
         };
         let skip_check = if self.has_slow_link(wait.timeout) {
-            // Checking first costs a second round trip. If the client gives up during that one, the element is lost.
+            // Checking first costs a second round trip. If the client gives up meanwhile, the popped element is lost.
             SkipCheck::Always
         } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
-            // In two cases, a pop with no older pop ahead of it skips the check. It may be pipelined after a push from
-            // the same client, so that it will find data. Or this member's connection to the leader is slow, and the
-            // member currently wakes no pops.
+            // In two cases, a pop with no older pop ahead of it skips the check. First, an earlier request of its
+            // connection is waiting, and may be a push that gives the pop data. Second, this member's connection to the
+            // leader is slow, and the member currently wakes no pops.
             SkipCheck::IfOldest
         } else {
             SkipCheck::Never
@@ -131,7 +131,8 @@ impl Member {
     }
 
     /// Records that the read which was just submitted had reached its socket `delay` before `now`. An `XREAD` with `$`
-    /// needs this, so that it does not miss the stream entries that were added while it was unread.
+    /// needs this, so that it does not miss the stream entries that were added while the request lay unread in the
+    /// socket.
     pub(crate) fn note_socket_delay(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
         let now_ms = self.core.log_time.us_at(now) / 1_000;
         self.forwarding.origin.note_socket_delay(connection, delay, now_ms);
@@ -188,7 +189,7 @@ impl Member {
         let core = &self.core;
         let (path, is_next_read) = self.clients.path(request, core.version());
         // `is_next_read` means that the request is a read, and no earlier request of its connection waits. `SCRIPT`
-        // needs a log entry even then, because the log carries its changes to the other members.
+        // needs a log entry even then, because the log carries changes of the script cache to the other members.
         let is_logged = request.spec.op == Op::Script && core.has_trials();
         let as_leader = if !is_next_read || is_logged || request.follows_consumer_creation() {
             Way::JoinEntry { needs_later_time: false }
@@ -219,6 +220,7 @@ impl Member {
         }
     }
 
+    /// Runs a read on this member's data, or pauses the read if too many replies are unsent.
     fn read(&mut self, request: &Submitted, args: &[&[u8]]) {
         if self.clients.must_pause(request, args) {
             return self.clients.paused.push(request.clone(), args);
@@ -243,7 +245,7 @@ impl Member {
     }
 
     /// Enables pausing: while too many replies are unsent, a read is postponed, so that replies cannot fill the memory.
-    /// The driver must then [`resume`](Self::resume) it.
+    /// The driver must later [`resume`](Self::resume) that read.
     pub(crate) fn allow_pauses(&mut self) {
         let options = &self.core.options;
         self.clients.paused.max_turn_bytes = Some((options.max_reply_bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
@@ -284,7 +286,7 @@ impl Member {
         self.clients.paused.take(connection);
     }
 
-    /// Retries blocking requests, such as `BLPOP`, as if they had just arrived.
+    /// Retries blocking requests, such as `BLPOP`, with the current time as their arrival time.
     pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("this process packed the request");
@@ -329,7 +331,8 @@ impl Member {
     ///
     /// The driver must [submit](Self::submit) requests only while the member is
     /// [`Open`](super::forwarding::Availability::Open). After an [expensive](crate::redis::Spec::is_costly) read, it
-    /// must hold back the connection's later requests until that read has run. Only further expensive reads are exempt.
+    /// must hold back the connection's later requests until that read has run. Only further expensive reads may be
+    /// submitted meanwhile.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.clients.open_standalone(connection);
         self.keyspace().channels().changed.get_or_insert_default();

@@ -39,9 +39,11 @@ pub struct Member {
     pub(super) core: Core,
     /// The clients' replies, blocked requests and caches.
     pub(super) clients: Clients,
-    /// The requests of those clients that a follower would redirect to the leader.
+    /// The waiting *direct* requests: those from clients of the cluster port (`--listen`), which only the leader
+    /// serves.
     pub(super) requests: Requests,
-    /// The requests that this member passes on to the leader, or as the leader receives from other members.
+    /// The *forwarded* requests: those that this member passes on to the leader and, on the leader, those that other
+    /// members have passed on.
     pub(super) forwarding: Forwarding,
     /// The time spent on reads, and how frequent they are.
     pub(super) reads: Reads,
@@ -59,7 +61,7 @@ pub struct Member {
     pub(super) freshness: Freshness,
     /// Limits the time that the leader spends on sending snapshots.
     pub(super) pacing: Pacing,
-    /// Set if the connection from the leader has broken, until it is known whether the leader has failed.
+    /// Set from when the connection from the leader breaks until it is known whether the leader has failed.
     pub(super) lost_leader: Option<LostLeader>,
     /// The commit index that was stored in the data directory at startup. Raft's own commit index restarts at the
     /// snapshot, so it can be lower.
@@ -133,7 +135,7 @@ impl Member {
         })
     }
 
-    /// Sets the disk space that requests may use. Growth of the keyspace after this call is deducted from it.
+    /// Sets the disk space that requests may use. Growth of the keyspace after this call is deducted from `room`.
     pub fn set_disk_room(&mut self, room: DiskRoom) {
         self.space.set_disk_room(room, self.core.keyspace());
     }

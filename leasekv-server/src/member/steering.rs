@@ -62,9 +62,9 @@ impl Member {
     pub fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
         if successors_despite_backlog(peers, &self.core).any(|(id, _)| id == to) {
             // If a voter other than `to` is elected, the operator's command repeats its request to that voter.
-            self.succession.leave_backlog(to, &mut self.core);
+            self.succession.hand_over_despite_backlog(to, &mut self.core);
             self.update_leadership();
-            return Err(GoalError::Waiting("the leader has a backlog of writes to commit".to_owned()));
+            return Err(GoalError::Waiting("the leader is still committing a backlog of writes".to_owned()));
         }
         self.succession.check_transfer(&self.core)?;
         if to == self.id() {
@@ -72,10 +72,10 @@ impl Member {
         }
         self.configurator.check_successor(to, peers, &self.core, &mut self.proposer)?;
         self.begin_transfer(Some(to));
-        Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
+        Err(GoalError::Waiting(format!("the leader is handing over to member {to}")))
     }
 
-    /// The number of slow commits that this member has measured as the leader, for the metrics.
+    /// The number of commits of a second or more that this member has measured as the leader, for the metrics.
     pub(crate) fn slow_commits(&self) -> u64 {
         self.configurator.slow_commits()
     }
@@ -107,7 +107,7 @@ impl Member {
 
     /// Asks all members to keep a copy of their keys as of the same log index, so that the copies can be compared.
     /// Returns `false` unless this member leads, and the log has version 5 or later. The request is lost if the leader
-    /// changes, or if another request follows before this one is logged.
+    /// changes, or if this function is called again before the request is logged.
     pub fn request_checkpoint(&mut self, id: u64) -> bool {
         self.proposer.request_checkpoint(id, &self.core)
     }

@@ -15,6 +15,7 @@
 //! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
 //!   messages.
 //! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
+//! - A request is *held* while it waits for a leader that can serve it.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use super::answering::{Answering, Readers};
 use super::clients::{Clients, SERVED_TIMEOUT};
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
-use super::options::{APPLIED_AT_ONCE, WORK_PER_TURN};
+use super::options::{APPLIED_BYTES_PER_TURN, WORK_PER_TURN};
 use super::proposing::{Agenda, Sources, Step, has_queued};
 use super::state::Member;
 use crate::redis::RequestLimits;
@@ -31,14 +32,15 @@ use leasekv::consensus::Time;
 impl Member {
     /// Takes a turn: handles expired timers, applies committed entries, and proposes the queued writes.
     ///
-    /// `clock` is read again after work that can take long. With the earlier time, a new entry would look overdue as
-    /// soon as it is sent. `wall_ms` is the system clock's Unix time in milliseconds, which may be wrong or jump.
+    /// `clock` is read again after work that can take long. Otherwise a new entry would be dated before that work, and
+    /// would look overdue as soon as it is sent. `wall_ms` is the system clock's Unix time in milliseconds, which may
+    /// be wrong or jump.
     pub fn advance_timed(&mut self, clock: impl Fn() -> Time, wall_ms: u64) {
         // Advance the time first: it may end a lease or a term, and everything else depends on who leads.
         self.tick(clock(), wall_ms);
         // Then apply entries, because waiting reads, blocked requests and trials must see everything that is committed.
         let has_applied = self.catch_up(&clock);
-        // Resume requests before proposing, so that one that is woken or forwarded now can still join this turn's
+        // Resume requests before proposing, so that a request that is woken or forwarded now can still join this turn's
         // entry.
         self.resume_requests();
         self.lead(has_applied, &clock);
@@ -53,7 +55,8 @@ impl Member {
         core.set_clock(now);
         *lost_leader = lost_leader.and_then(|it| it.advance(&mut core.consensus));
         core.consensus.advance(core.now());
-        // If reads used up the last turn, the delay was this member's own work. Restart the commit timeouts.
+        // If reads used up the last turn's time budget, this member has itself delayed the requests that wait for a
+        // commit. Restart their timeouts.
         if reads.begin_turn() {
             core.progress.note(core.now());
         }
@@ -76,9 +79,9 @@ impl Member {
         // A deposed leader gives up its proposals before it applies the entries that may have replaced them.
         self.update_leadership();
         self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
-        // If a long read used up the last turn, the driver has read no client requests since. A follower then applies
-        // nothing in this turn. An `XREAD` with `$` may be waiting in a socket, and would miss the stream entries that
-        // are applied before it is read.
+        // If a long read used up the last turn's time budget, the driver has read no client requests since. A follower
+        // then applies nothing in this turn. The reason is that an `XREAD` with `$` may be waiting in a socket, and
+        // would miss the stream entries that are applied before the driver reads the request.
         if self.core.consensus.is_leader() || !self.forwarding.has_filled_last_turn() {
             self.apply_committed(clock);
         }
@@ -107,8 +110,8 @@ impl Member {
     }
 
     /// Does the leader's work. The order matters for a leadership transfer. The transfer begins before entries are
-    /// proposed, because it needs one last entry with the current time. The successor is asked to take over after the
-    /// proposing, because it must have the whole log.
+    /// proposed, because it needs one last entry with the current time. The successor is asked to take over only after
+    /// entries are proposed, because the successor must have the whole log.
     fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
@@ -131,7 +134,8 @@ impl Member {
             self.core.set_clock(clock());
         }
         self.pacing.flush(&mut self.core.consensus, clock);
-        // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
+        // Check again who leads: while sending Raft's messages, a leader may have begun to suspect that it has lost its
+        // quorum.
         self.update_leadership();
         let Member { core, clients, requests, forwarding, freshness, format, .. } = self;
         freshness.update(&core.consensus, core.is_behind());
@@ -139,13 +143,13 @@ impl Member {
         clients.end_turn();
     }
 
-    /// Applies committed entries in order. Stops early after [`APPLIED_AT_ONCE`] bytes of requests, or after
+    /// Applies committed entries in order. Stops early after [`APPLIED_BYTES_PER_TURN`] bytes of requests, or after
     /// [`WORK_PER_TURN`].
     fn apply_committed(&mut self, clock: &impl Fn() -> Time) {
         let Member { core, clients, requests, forwarding, freshness, format, observer, .. } = self;
         let (started, has_caught_up) = (core.now(), freshness.has_caught_up());
         let (mut bytes, mut work, mut has_undone_pops) = (0, Duration::ZERO, false);
-        while core.is_behind() && bytes < APPLIED_AT_ONCE.get() && work < WORK_PER_TURN {
+        while core.is_behind() && bytes < APPLIED_BYTES_PER_TURN.get() && work < WORK_PER_TURN {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
             // `has_caught_up` means that the entry is new, and is not being replayed after a restart. A leader's
             // entries of its own term are always new, even in the turn of its first commit, before `freshness` is
@@ -174,6 +178,7 @@ impl Member {
         }
     }
 
+    /// Whether a direct read, or a follower's ReadIndex request, waits for a round.
     fn awaits_round(&self) -> bool {
         self.requests.latest_unconfirmed().is_some() || self.forwarding.inbox.has_read_index_requests()
     }
@@ -185,6 +190,7 @@ impl Member {
         forwarded.is_expensive || requests.gathered().front().is_some_and(|next| next.is_expensive)
     }
 
+    /// Times out blocked requests, and requests that have waited too long for a leader or a commit.
     fn handle_timeouts(&mut self) {
         let is_awaited = self.waiting_for_log() > 0;
         let Core { consensus, progress, options, .. } = &mut self.core;
@@ -192,6 +198,8 @@ impl Member {
         progress.note_turn(consensus.now(), is_awaited);
         self.clients.time_out_blocked(consensus.now());
         let is_late = |tried_at| progress.timeout_at(tried_at, SERVED_TIMEOUT) <= consensus.now();
+        // `served` has the pops that got their element in a trial. If the entry with that outcome does not commit in
+        // time, their connections are closed.
         if self.clients.served.first_tried().is_some_and(is_late) {
             self.clients.close_served(|request| is_late(request.arrived_at));
         }
@@ -210,11 +218,13 @@ impl Member {
             let Member {
                 core, clients, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, ..
             } = self;
+            // Entries for slow and for quick requests alternate. `is_slow` means that the slow requests are next.
             let is_slow = inbox.is_slow_turn(!requests.gathered().is_empty());
-            agenda.may_try &= !(has_applied && is_slow);
-            // A trial can start before the earlier entries are applied, by redoing their writes first. Forbid that in
-            // two cases. First, the trial is known to be slow, and would delay the replies for those entries. Second,
-            // this turn has created entries: any trial may turn out to be slow, and would delay sending them.
+            agenda.may_run_trial &= !(has_applied && is_slow);
+            // A trial can start before the earlier entries are applied, by *redoing* them: it runs their writes before
+            // its own requests. Forbid that in two cases. First, the trial is known to be slow, and would delay the
+            // replies for the earlier entries. Second, this turn has already created entries: any trial may turn out to
+            // be slow, and would delay sending those entries.
             agenda.redo_at.take_if(|_| is_slow || core.last_index() > last);
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.propose(it)),
@@ -230,7 +240,7 @@ impl Member {
                         break;
                     }
                 }
-                Step::Append | Step::Rest => break,
+                Step::Append | Step::Idle => break,
             }
             if let Some(last) = self.requests.proposed().next_back().filter(|_| self.requests.unfinished().is_none()) {
                 self.clients.served.note_logged(last);
@@ -242,6 +252,7 @@ impl Member {
         self.proposer.end_turn(last, &mut self.core, &mut self.requests);
     }
 
+    /// Collects the conditions that decide whether and when the next entry is created.
     fn agenda(&self) -> Agenda {
         let core = &self.core;
         let next_entry_at = self.configurator.next_entry_at(core);
@@ -250,10 +261,10 @@ impl Member {
             must_inform_successor: self.succession.must_inform_successor(core),
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
-            may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
+            may_run_trial: self.clients.replies.bytes() < core.options.max_gathered_bytes,
             // Run blocked pops in a trial only while connected to a majority. Otherwise the entry may commit long after
             // the client has gone, and the popped element would be lost.
-            may_serve: core.version().has_trials()
+            may_run_pops: core.version().has_trials()
                 && self.clients.blocked.has_pops()
                 && self.forwarding.is_linked
                 && !self.defers_pops(),

@@ -11,6 +11,7 @@
 //! - The *log version* is the format version of the entries. The leader raises it once all members support a later one.
 //! - A leader *doubts its quorum* if a majority has not responded for some time.
 //! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
+//! - A read is *paused* while too many replies are unsent. It runs when the driver resumes it.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -157,8 +158,8 @@ impl Member {
         &self.clients.tracking.max_keys
     }
 
-    /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read from
-    /// clients.
+    /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read
+    /// from clients.
     pub fn has_room(&self) -> bool {
         self.can_resume() && !self.succession.is_stopping_alone(&self.core)
     }
@@ -221,6 +222,7 @@ impl Member {
         }
     }
 
+    /// The `MOVED` error that sends a request to `leader`, or `CLUSTERDOWN` if the leader's address is unknown.
     pub(super) fn moved(&self, leader: Id, spec: &Spec, args: &[&[u8]]) -> Error {
         let slot_of = |spec: &Spec, args: &[&[u8]]| spec.keys(args).next().map(slot);
         let slot = match spec.op {
@@ -316,19 +318,21 @@ impl Member {
         self.forwarding.health.leader_if_degraded()
     }
 
-    /// Whether a round trip to the leader is slow compared with a pop's `timeout`. The pop should then be sent as a
-    /// write at once, because its client might give up during an additional round trip.
+    /// Whether a round trip to the leader is slow compared with a pop's `timeout`. Normally a pop first runs as a read
+    /// that checks its keys, and only then as a write. On a slow link it should skip that check, because its client
+    /// might give up during the additional round trip.
     pub(crate) fn has_slow_link(&self, timeout: Duration) -> bool {
         !timeout.is_zero() && self.forwarding.health.is_slow(timeout / 2, self.term(), self.core.now())
     }
 
-    /// Whether blocked pops must not be woken, because this member may soon be degraded. A degraded member closes its
-    /// standalone connections. A pop that is still waiting for its reply at that moment loses its element.
+    /// Whether blocked pops must not be woken, because this member may soon be [degraded](Self::leader_if_degraded). A
+    /// degraded member closes its standalone connections. A pop that is still waiting for its reply at that moment
+    /// loses its element.
     pub(crate) fn defers_pops(&self) -> bool {
         self.forwarding.health.is_late(self.term(), self.core.now()) && !makes(Mistake::WakesWhileLate)
     }
 
-    /// Whether this member's keys are recent, not counting the network's delay.
+    /// Whether this member's keys are at most five seconds behind the leader's, not counting the network's delay.
     pub fn is_fresh(&self, now: Time) -> bool {
         self.freshness.is_fresh(self.consensus(), now)
     }
@@ -343,8 +347,8 @@ impl Member {
         self.core.take_unix_us(now)
     }
 
-    /// This member's estimate of the cluster-wide clock by which keys expire. It is sent in the handshake with a peer,
-    /// which may have lost that time in a restart.
+    /// This member's estimate of the cluster-wide clock by which keys expire. The estimate is sent to a peer during the
+    /// handshake, because the peer may have lost track of that clock in a restart.
     pub(crate) fn time_report(&self, now: Time) -> TimeReport {
         self.core.log_time.report(now, &self.core.consensus, self.core.applied(), self.keyspace().clock())
     }
@@ -391,9 +395,12 @@ impl Member {
         self.configurator.health(id, peers, &self.core)
     }
 
-    /// The number of other members that are known to have the committed entry `index` on their disks. A committed entry
-    /// is on a quorum of disks, so that many copies, less this member's own, count without a report. Further members
-    /// count only if they are `reachable`.
+    /// The number of other members that are known to have the committed entry `index` on their disks. This is the
+    /// larger of two numbers:
+    ///
+    /// - The `reachable` members that are reported to have the entry.
+    /// - The size of a quorum, not counting this member, because a committed entry is on a quorum of disks. This number
+    ///   is not used during a membership change.
     pub fn copies_elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool) -> usize {
         self.forwarding.copies.elsewhere(index, reachable, &self.core)
     }

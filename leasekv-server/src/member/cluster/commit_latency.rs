@@ -24,7 +24,7 @@ const SMOOTHING: u32 = 16;
 const ENTRIES_PER_COMMIT: u32 = 16;
 /// The minimum interval between those entries.
 const MIN_ENTRY_INTERVAL: Duration = Duration::from_micros(500);
-/// Commits that are at least this fast are mostly limited by the CPU, so more entries would only slow them down.
+/// Commits that take at most this long are mostly limited by the CPU, so more entries would only slow them down.
 const QUICK_COMMIT: Duration = Duration::from_millis(2);
 /// A commit that takes this long is counted for the metrics.
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
@@ -66,13 +66,13 @@ impl CommitLatency {
         }
     }
 
-    /// The earliest time at which the leader may create another entry without waiting for those in flight. `None` if
-    /// commits are so fast that it should wait for them.
+    /// The earliest time at which the leader may create another entry without waiting for the earlier entries to
+    /// commit. `None` if commits are so fast that the leader should wait for them.
     ///
     /// Entries are sent at even intervals, whether the latency comes from the disks or from the network. Whenever a
     /// member begins a sync, it has then received nearly all requests that have reached the leader, and that one sync
-    /// covers them. The interval does not depend on the state of any single disk, so one slow disk cannot hold back the
-    /// others.
+    /// covers all those requests. The interval does not depend on the state of any single disk, so one slow disk cannot
+    /// hold back the others.
     pub(super) fn next_entry_at(&self, consensus: &Consensus<Batch>) -> Option<Time> {
         #[cfg(test)]
         if PACES_ONLY_IDLE_DISKS.get() {
@@ -87,12 +87,12 @@ impl CommitLatency {
     ///
     /// To avoid flapping, a shorter duration is chosen only if it would be long enough even at twice the latency.
     pub(super) fn choose_lease(&self, present: Duration, shortest: Duration, longest: Duration) -> Duration {
-        let suiting = |time| {
+        let lease_for = |time| {
             let mut leases = [shortest, 2 * shortest].into_iter();
             let lease = leases.find(|lease| *lease >= COMMITS_PER_LEASE * time);
             lease.unwrap_or(longest).min(longest)
         };
-        present.clamp(suiting(self.commit_time), suiting(2 * self.commit_time))
+        present.clamp(lease_for(self.commit_time), lease_for(2 * self.commit_time))
     }
 }
 

@@ -24,7 +24,7 @@ use leasekv::consensus::{Change, Configuration, Time};
 use leasekv::id::Id;
 
 /// How long an idle leader keeps probing its followers, after an operator's request could not be completed.
-const PROBING: Duration = Duration::from_secs(10);
+const PROBING_DURATION: Duration = Duration::from_secs(10);
 
 /// The leader's state for changing the configuration, and for judging the health of its followers.
 #[derive(Debug)]
@@ -54,10 +54,10 @@ impl Configurator {
     ) -> Result<Id, GoalError> {
         let waiting = |reason: &str| Err(GoalError::Waiting(reason.to_owned()));
         if !core.consensus.is_leader() || succession.is_resigning() {
-            return waiting("a leader has to be elected");
+            return waiting("no leader is ready yet");
         }
         if !core.consensus.may_configure() {
-            return waiting("a majority has to store the last change");
+            return waiting("the current configuration, or the leader's first entry, is not committed yet");
         }
         let Some(present) = core.consensus.log().configuration() else {
             if let Some(old) =
@@ -74,7 +74,7 @@ impl Configurator {
         };
         // If too many of the remaining voters are `Lost`, a removal is refused for good, while other goals are retried.
         // So a removal needs stronger evidence: a member counts as lost only if it has also stopped responding. A
-        // missing link alone proves nothing, because a new leader may not have opened it yet.
+        // missing link alone proves nothing, because a new leader may not have opened the link yet.
         let is_silent = |id| core.consensus.is_silent(id, self.health_timeout(core));
         let health = |id| match self.health(id, peers, core) {
             Health::Lost if matches!(goal, Goal::Remove(_)) && !is_silent(id) => Health::Behind,
@@ -82,14 +82,15 @@ impl Configurator {
         };
         match goal.step(present, health) {
             Ok(Step::Reached(id)) => Ok(id),
-            // A leader does not remove itself. It hands over, and its successor gets the repeated request.
+            // A leader does not remove itself. It hands over, and the operator's command repeats the request to the
+            // successor.
             Ok(Step::Configure(next)) if next.removed.contains(&core.id()) => {
                 succession.begin_removal(self.handover_timeout(core), core.now());
                 waiting(HANDING_OVER)
             }
             Ok(Step::Configure(next)) => {
                 core.consensus.propose_configuration(next);
-                waiting("a majority has to store the last change")
+                waiting("the new configuration is not committed yet")
             }
             Err(unreached) => {
                 self.begin_probing(core, proposer);
@@ -115,7 +116,7 @@ impl Configurator {
         if self.health(id, peers, core) == Health::Lost {
             propose(&change, core);
         }
-        Err(GoalError::Waiting(format!("member {id} has another address")))
+        Err(GoalError::Waiting(format!("the cluster has a different address for member {id}")))
     }
 
     /// Chooses a voter to take over from this leader. Prefers one whose log is up to date.
@@ -123,7 +124,7 @@ impl Configurator {
         let voters = core.consensus.members().other_voters();
         let with_health = |health| voters.iter().copied().find(|id| self.health(*id, peers, core) == health);
         let chosen = with_health(Health::Current).or(with_health(Health::Behind));
-        chosen.ok_or_else(|| GoalError::Refused("no other member with a vote responds".to_owned()))
+        chosen.ok_or_else(|| GoalError::Refused("no other voter responds".to_owned()))
     }
 
     /// Checks that the member `id` could take over from this leader now.
@@ -153,12 +154,13 @@ impl Configurator {
     /// Appends an entry to find out which followers are alive. A heartbeat would not do: unlike in standard Raft,
     /// followers normally do not answer heartbeats.
     fn begin_probing(&mut self, core: &Core, proposer: &mut Proposer) {
-        self.probes_until = core.now() + PROBING;
+        self.probes_until = core.now() + PROBING_DURATION;
         proposer.needs_entry = true;
     }
 
-    /// Keeps appending entries while probing is active and the log is idle. One entry is not enough. If the operator's
-    /// connection is slow, the followers' acknowledgements of that entry are too old when the request is repeated.
+    /// Keeps appending entries while probing is active and the log is idle. A follower counts as current only if it has
+    /// acknowledged a recent entry. One entry is not enough for that: if the operator's connection is slow, the entry
+    /// is too old by the time that the request is repeated.
     pub(crate) fn continue_probing(&self, core: &Core, proposer: &mut Proposer) {
         let (log, now) = (core.consensus.log(), core.now());
         if now < self.probes_until && core.is_leading() && log.commit_index() == log.last_index() {

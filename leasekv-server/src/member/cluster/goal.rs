@@ -5,9 +5,9 @@
 //!
 //! A joining server has a *ticket*: a random number that identifies its join request. The configuration stores the
 //! ticket with the member. The cluster's initial members have none, so a ticket also shows that a member has joined
-//! later. The same field has a second use: when a learner is promoted in order to replace a member, its ticket is
-//! overwritten with a value that encodes that member's ID. A later leader can then see that the replacement is half
-//! done.
+//! later. The same field has a second use: when a learner is promoted in order to replace an old member, the learner's
+//! ticket is overwritten with a value that encodes the old member's ID. A later leader can then see that the
+//! replacement is half done.
 
 use std::fmt;
 
@@ -81,9 +81,9 @@ pub(super) enum Step {
 }
 
 impl Goal {
-    /// The goal for `CLAIM`, the request of the learner `id` at `address` to become a voter. If a lost member has the
-    /// same address, the learner replaces that member. If no other member has the address, the learner is simply
-    /// promoted.
+    /// The goal for `LEASEKV.MEMBER CLAIM`, with which the learner `id` at `address` asks to become a voter. If a
+    /// [lost](Health::Lost) member has the same address, the learner replaces that member. If no other member has the
+    /// address, the learner is simply promoted.
     pub(crate) fn for_promotion_request(
         id: Id,
         address: &str,
@@ -94,7 +94,7 @@ impl Goal {
             return Ok(Goal::Add(id));
         };
         if learner.address != address {
-            return Err(GoalError::Waiting(format!("member {id} has another address")));
+            return Err(GoalError::Waiting(format!("the cluster has a different address for member {id}")));
         }
         match committed.seats.iter().find(|(other, member)| **other != id && member.address == address) {
             None => Ok(Goal::Add(id)),
@@ -123,7 +123,7 @@ impl Goal {
             return Ok(Step::Configure(next));
         }
         if members.is_quorum(|id| health(id) != Health::Lost) {
-            return Err(GoalError::Waiting("a majority has to store the latest writes".to_owned()));
+            return Err(GoalError::Waiting("too few of the future voters have caught up with the leader".to_owned()));
         }
         let lost = next.voters().filter(|id| health(*id) == Health::Lost);
         let lost: Vec<String> = lost.map(|id| id.to_string()).collect();
@@ -193,7 +193,7 @@ impl Goal {
                 Err(GoalError::Refused(format!("there is no member {old}")))
             }
             Goal::Replace { new, .. } if committed.seats.get(&new).is_some_and(|member| member.ticket.is_none()) => {
-                Err(GoalError::Refused(format!("member {new} is not new: it is one of the cluster's first members")))
+                Err(GoalError::Refused(format!("member {new} is not new: it is one of the cluster's initial members")))
             }
             Goal::Replace { old, new } if is_voter(committed, new) && !is_half_replaced(committed, old, new) => {
                 Err(GoalError::Refused(format!(

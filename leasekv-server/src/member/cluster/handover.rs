@@ -6,13 +6,14 @@
 //! 1. The leader stops proposing new requests, and answers those that are already in its log.
 //! 2. It logs the current time. Keys expire by the timestamps in the log, so the successor could otherwise expire them
 //!    late.
-//! 3. It asks a voter that has the whole log to start an election, and gives up its lease. It repeats this until it is
-//!    replaced, or the hand-over times out.
+//! 3. It asks a voter that has the whole log to start an election, and gives up its lease. It repeats the request until
+//!    another member leads, or the hand-over times out.
 //!
-//! A leader with a low-bandwidth link may need minutes to send the whole log. If an operator asks such a leader to hand
-//! over, it *withdraws* instead: it steps down and closes its *links*, the connections to its peers, so that the others
-//! hold an election as after a crash. The links must close because the appends that are queued on them would delay that
-//! election. The old leader would then win again, because it has the longest log.
+//! A leader with a low-bandwidth connection may have a *backlog* of uncommitted entries that takes minutes to send. If
+//! an operator asks such a leader to hand over, and a normal transfer does not succeed in time, the leader *withdraws*:
+//! it steps down and closes its *links*, the connections to its peers, so that the others hold an election as after a
+//! crash. The links must close because the appends that are queued on them would delay that election. The old leader
+//! would then win again, because it has the longest log.
 //!
 //! During a hand-over, writes pause for up to seven round trips to the successor.
 
@@ -32,8 +33,8 @@ use leasekv::id::Id;
 /// within this time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// After asking a successor, the leader also waits for this many round trips before it retries. The successor needs
-/// that time to store its own vote and to request this member's. The age of the last entry serves as the estimate of a
-/// round trip.
+/// that time to store its own vote and to request this member's vote. The age of the last entry serves as the estimate
+/// of a round trip.
 const ROUND_TRIPS_TO_WAIT: u32 = 3;
 /// A *failover* is a hand-over to any voter, as opposed to a named one. If the old leader is re-elected within this
 /// time after a failover was requested, it hands over again.
@@ -45,8 +46,8 @@ const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_BACKLOG_BYTES: usize = 16 << 10;
 /// How long a leader with a backlog tries to commit it, before it withdraws.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// A hand-over with a backlog is cancelled if the operator's command does not repeat its request for this long. The
-/// time is generous, because that request may have to cross the slow link too.
+/// A hand-over by a leader with a backlog is cancelled if the operator's command does not repeat its request for this
+/// long. The time is generous, because that request may have to cross the slow link too.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// A withdrawal ends after this time even if the others have elected nobody.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,8 +71,8 @@ pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Ite
     let bytes: usize = uncommitted.filter_map(|entry| entry.command()).map(|batch| batch.requests.len()).sum();
     // Require a commit in this term, because a new leader's oldest entries may have waited under its predecessor.
     let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit && bytes >= MIN_BACKLOG_BYTES;
-    // Followers answer heartbeats while they sync, so a recent answer shows that the delay comes from their disks, and
-    // not from the leader's link.
+    // Do not withdraw if a quorum has recently confirmed the leadership. Followers respond even while they sync, so a
+    // recent response shows that the delay comes from their disks, and not from the leader's link.
     let may_withdraw = has_backlog && !consensus.has_confirmed(core.now() - limit) && peers.are_others_a_majority();
     consensus
         .match_indices()
@@ -129,12 +130,13 @@ pub(crate) struct Succession {
     asked_until: Option<Time>,
     failover: Option<Failover>,
     /// When this member last began a hand-over because of its disk; `None` while the disk works.
-    left_disk_at: Option<Time>,
+    disk_handover_at: Option<Time>,
     /// When the current withdrawal times out; `None` if this member has not withdrawn.
     withdrawn_until: Option<Time>,
 }
 
 impl Succession {
+    /// Whether a hand-over is in progress. During a shutdown, this is also `true` on a member that does not lead.
     pub(crate) fn is_resigning(&self) -> bool {
         self.handover.is_some()
     }
@@ -174,7 +176,7 @@ impl Succession {
 
     /// Handles a request to replace a leader that has [a backlog](successors_despite_backlog). The leader first tries a
     /// normal transfer. If the request is still being repeated after [`DRAIN_TIME`], it withdraws.
-    pub(crate) fn leave_backlog(&mut self, to: Id, core: &mut Core) {
+    pub(crate) fn hand_over_despite_backlog(&mut self, to: Id, core: &mut Core) {
         let now = core.now();
         self.begin_transfer(Some(to), REQUEST_TIMEOUT, core);
         let Some(transfer @ Handover::Transfer { .. }) = &mut self.handover else {
@@ -188,21 +190,22 @@ impl Succession {
         }
     }
 
+    /// Whether this member has stepped down because of a backlog, and must keep its links closed.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.withdrawn_until.is_some()
     }
 
     /// Begins a hand-over if this leader's disk does not work, and the other voters form a majority without it.
-    pub(crate) fn leave_broken_disk(&mut self, peers: &Peers, timeout: Duration, core: &Core) {
+    pub(crate) fn hand_over_if_disk_broken(&mut self, peers: &Peers, timeout: Duration, core: &Core) {
         let now = core.now();
         if peers.disk(core.id()) == DiskState::Works {
-            self.left_disk_at = None;
-        } else if self.left_disk_at.is_none_or(|at| now.since(at) >= BROKEN_DISK_INTERVAL)
+            self.disk_handover_at = None;
+        } else if self.disk_handover_at.is_none_or(|at| now.since(at) >= BROKEN_DISK_INTERVAL)
             && self.check_transfer(core).is_ok()
             && peers.are_others_a_majority()
         {
             warn!("handing over the leadership because of this member's disk");
-            self.left_disk_at = Some(now);
+            self.disk_handover_at = Some(now);
             self.begin_transfer(None, timeout, core);
         }
     }
@@ -224,7 +227,7 @@ impl Succession {
         if consensus.members().is_sole_voter() {
             Err(GoalError::Refused(format!("member {} is the only one with a vote, so no other can lead", core.id())))
         } else if !consensus.is_leader() || !consensus.is_up_to_date() || self.is_resigning() {
-            Err(GoalError::Waiting("a leader has to be elected".to_owned()))
+            Err(GoalError::Waiting("no leader is ready yet".to_owned()))
         } else if consensus.doubts_quorum() {
             Err(GoalError::Waiting("a leader with a majority is needed".to_owned()))
         } else {
@@ -322,7 +325,7 @@ mod tests {
         with_leader(|leader, began, other| {
             let states = [0, 3_000, 4_999, 5_000].map(|after| {
                 advance(leader, began + ms(after));
-                leader.succession.leave_backlog(other, &mut leader.core);
+                leader.succession.hand_over_despite_backlog(other, &mut leader.core);
                 (leader.consensus().is_leader(), leader.is_withdrawn())
             });
             assert_eq!(states, [(true, false), (true, false), (true, false), (false, true)]);
@@ -338,7 +341,7 @@ mod tests {
         with_leader(|leader, began, other| {
             for after in [1, 2_000] {
                 advance(leader, began + ms(after));
-                leader.succession.leave_backlog(other, &mut leader.core);
+                leader.succession.hand_over_despite_backlog(other, &mut leader.core);
             }
             for (after, is_resigning) in [(5_999, true), (6_000, false)] {
                 advance(leader, began + ms(after));

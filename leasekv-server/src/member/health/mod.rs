@@ -8,10 +8,12 @@
 //!   [forwards](crate::member::forwarding) their requests to the leader.
 //! - A member's data is *fresh* if it was up to date with the leader's within the last five seconds.
 //! - A *turn* is one iteration of the server's event loop.
+//! - A follower sends *probes* to the leader, and the leader responds to each with an *echo*.
 //! - An echo is *late* after 1.5 s, and *overdue* after 5 s. Both limits grow with the load (see below).
-//! - A follower's own state is *healthy*, *suspect* or *degraded*. Healthy only means that it is neither of the others.
-//! - A follower is *well* while its data is fresh and its echoes are prompt, which is stricter than healthy. A *healthy
-//!   peer* is another follower that has recently reported that it is well and serves clients.
+//! - A follower's own state is *healthy*, *suspect* or *degraded*. Healthy only means neither suspect nor degraded.
+//! - A follower is *well* while its data is fresh and its last echoed probe is under 1.5 s old. That is stricter than
+//!   the state *healthy*.
+//! - A *healthy peer* is another follower that has recently reported that it is well and serves clients.
 //!
 //! # Problem
 //!
@@ -61,8 +63,8 @@
 //!
 //! # Limits
 //!
-//! A steady fault is detected early enough for HAProxy to send new clients elsewhere within 30 s. Others take longer,
-//! and the port may flap:
+//! A steady fault is detected early enough for HAProxy to send new clients elsewhere within 30 s. Other faults take
+//! longer, and the port may flap:
 //!
 //! - With packet loss, each echo that gets through restarts the detection, and five seconds of prompt echoes reopen the
 //!   port. With light traffic, the port can stay open for over a minute even at 30 % loss. Loss can also delay the
@@ -72,8 +74,9 @@
 //!   clients have left.
 //!
 //! A slow disk and long commands do not make a member degraded. Nor does a network partition. A partition closes the
-//! port by another rule, because the member has no leader. When it heals, the port opens as soon as the member has
-//! caught up, without the 5 s of step 5. A learner is never degraded, because its clients may have no other member.
+//! port by another rule, because the member has no leader. When the partition heals, the port opens as soon as the
+//! member has caught up, without the 5 s of step 5. A learner is never degraded, because its clients may have no other
+//! member.
 
 mod probes;
 #[cfg(test)]
@@ -106,8 +109,8 @@ const RECOVERY_TIME: Duration = Duration::from_secs(5);
 /// For recovery, the last echoed probe must be younger than this. The value covers the interval between padded probes,
 /// and their round trip on a slow link.
 const RECOVERY_ECHO_AGE: Duration = Duration::from_secs(3);
-/// How long a follower stays degraded while it has too few healthy peers. It does not recover at once, because a poor
-/// network also loses their health reports.
+/// How long a follower stays degraded while it has too few healthy peers. It does not recover at once, because the
+/// peers may be fine, and only their health reports may have been lost on the same poor network.
 const DEGRADED_WITHOUT_HEALTHY_PEERS: Duration = Duration::from_secs(20);
 /// How long a follower counts as [late](HealthCheck::is_late) at most. If it is not degraded by then, it may stay slow
 /// indefinitely, and its blocked clients must not wait forever.
@@ -157,13 +160,13 @@ enum State {
 /// Whether the leader and the healthy peers form a majority without this voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum HealthyPeers {
-    /// They do not, or this member is not a voter.
+    /// They form no majority, or this member is not a voter.
     #[default]
     TooFew,
-    /// They do, but only if peers that report queueing delay are counted. The leader's link may then be saturated, and
-    /// TCP can share its bandwidth very unevenly.
+    /// They form a majority, but only if peers that report queueing delay are counted. The leader's link may then be
+    /// saturated, and TCP can share its bandwidth very unevenly.
     EnoughButDelayed,
-    /// They do.
+    /// They form a majority. Peers with queueing delay count only after [`MAX_RECONNECTS`] reconnects without an echo.
     Enough,
 }
 
@@ -190,7 +193,8 @@ impl State {
                     false => State::Degraded { last_unfit_at, had_healthy_peers_at },
                 }
             }
-            // A long step means that this process was paused, so the echoes may simply be waiting unread in a socket.
+            // A long gap between turns means that this process was paused, so the echoes may simply be waiting unread
+            // in a socket.
             _ if step > LONGEST_STEP || !has_waited(link, OVERDUE_AFTER, now) => State::Healthy,
             State::Healthy => State::Suspect { overdue_for: Duration::ZERO, bytes_before: link.received_bytes },
             // The link has delivered so much data that it is busy, not faulty.
@@ -211,6 +215,7 @@ impl State {
     }
 }
 
+/// Whether the link has reconnected so often without an echo that load cannot be the cause.
 fn keeps_breaking(link: &LinkMeasurements) -> bool {
     link.reconnects >= MAX_RECONNECTS
 }
@@ -272,7 +277,7 @@ impl HealthCheck {
     /// - An echo is late by more than the queued requests explain.
     /// - The time since the voter was last well is at least the allowance for the bytes received since then. Otherwise
     ///   the link is merely busy with data from the leader.
-    /// - That time is less than [`MAX_LATE`].
+    /// - The time since the voter was last well is less than [`MAX_LATE`].
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
         let (well_at, bytes_before) = self.last_well;
         self.link_in(term).is_some_and(|link| {

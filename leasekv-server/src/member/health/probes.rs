@@ -13,20 +13,21 @@ use crate::member::message::{Message, ParcelContent};
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
+/// The usual interval between probes.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The interval after a padded probe, which is large enough to need full-size packets. One small probe follows right
-/// behind the padded one on the same connection, so it cannot arrive unless the padded one does. Further small probes
-/// wait for this interval.
+/// behind the padded one on the same connection, so the small probe cannot arrive unless the padded probe does. Further
+/// small probes wait for this interval.
 const PADDED_INTERVAL: Duration = Duration::from_secs(1);
 /// The most unanswered probes that are remembered. Further probes are still sent.
 const MAX_UNANSWERED: usize = 1_024;
-/// Longer round trips count as this long, so that one stall does not inflate the average for long.
+/// The cap on a measured round trip, so that one stall does not inflate the average for long.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     pub sent_at: Time,
-    /// The size of the requests that may be queued ahead of it.
+    /// The size of the requests that may be queued ahead of the probe.
     pub bytes_ahead: u64,
 }
 
@@ -122,8 +123,9 @@ impl LinkMeasurements {
             outbox.push((self.leader, ParcelContent::PaddedProbe { number }.encode(self.term)));
         }
         // The small probe reuses a message that detects lost forwarded requests. That message names a *run* (a numbered
-        // sequence of requests), and says how many of them were sent. Here it claims one request in a run that does not
-        // exist. Every release responds with `Resend` for the same run, and that response serves as the echo.
+        // sequence of requests), and says how many of them were sent. Here the message claims that one request was sent
+        // in a run that does not exist. Every release responds with `Resend` for the same run, and that response serves
+        // as the echo.
         outbox.push((self.leader, Message::Probe { run: number, sent: 1 }));
     }
 }

@@ -1,10 +1,11 @@
 //! Estimates when the leader's messages arrived, if they have waited unread while this member was frozen or busy.
 //!
-//! A follower judges the freshness of its data by when it last heard from the leader. After a pause, it reads old
-//! heartbeats from its socket, and would wrongly conclude that its data is fresh.
+//! A follower judges the freshness of its data by when it last heard from the leader. After its process was paused, it
+//! reads old heartbeats from its socket, and would wrongly conclude that its data is fresh.
 //!
-//! So after a gap in reading, an *absence*, the first new message is assumed to have arrived when the absence began,
-//! which is the earliest possible time. Each later message is dated relative to that one, by the leader's send times:
+//! An *absence* is a period in which this member did not read its sockets. The first new message after an absence is
+//! assumed to have arrived when the absence began, which is the earliest possible time. The arrival of each later
+//! message is computed from the difference between the leader's send times:
 //!
 //! ```text
 //! arrival = min(now, start of the absence + (send time of this message - send time of the first))
@@ -22,9 +23,11 @@ const ABSENCE: Duration = Duration::from_millis(250);
 type Stamp = (Term, Time);
 
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct ReceiveBacklog {
+    /// When the member last polled its connections.
     read_at: Time,
     absence: Option<Absence>,
+    /// The highest stamp seen so far.
     last: Option<Stamp>,
 }
 
@@ -36,7 +39,7 @@ struct Absence {
     first: Option<Stamp>,
 }
 
-impl Backlog {
+impl ReceiveBacklog {
     /// Records that the member is polling its connections for input.
     pub(super) fn note_reading(&mut self, now: Time) {
         if now > self.read_at + ABSENCE {
@@ -48,10 +51,10 @@ impl Backlog {
 
     /// Returns the earliest time at which the message with `stamp` can have arrived; `None` if it has not waited
     /// unread.
-    pub(super) fn date(&mut self, now: Time, stamp: Option<Stamp>) -> Option<Time> {
+    pub(super) fn earliest_arrival(&mut self, now: Time, stamp: Option<Stamp>) -> Option<Time> {
         self.note_reading(now);
-        // While a leader runs a long command, it repeats a keep-alive message with an old stamp. Such a message must
-        // not be stored in `first`, from which later messages are dated.
+        // While a leader runs a long command, it repeats a keep-alive message with an old stamp. Such a stamp must not
+        // be stored in `first`, because the arrival of later messages is computed from `first`.
         let is_new = stamp > self.last;
         self.last = self.last.max(stamp);
         let Absence { began, first, .. } = self.absence.as_mut()?;
@@ -74,8 +77,8 @@ mod tests {
     #[test]
     fn after_an_absence_of_over_250_ms_messages_are_dated_by_the_leaders_clock_for_as_long() {
         let sent = |ms| Some((Term(1), at(ms)));
-        assert_eq!(Backlog::default().date(at(250), sent(7_000)), None);
-        let mut backlog = Backlog::default();
+        assert_eq!(ReceiveBacklog::default().earliest_arrival(at(250), sent(7_000)), None);
+        let mut backlog = ReceiveBacklog::default();
         for (now_ms, sent_ms, arrived_ms) in [
             (251, 7_000, Some(0)),
             (252, 7_100, Some(100)),
@@ -83,7 +86,7 @@ mod tests {
             (501, 7_400, Some(400)),
             (502, 9_100, None),
         ] {
-            assert_eq!(backlog.date(at(now_ms), sent(sent_ms)), arrived_ms.map(at), "at {now_ms} ms");
+            assert_eq!(backlog.earliest_arrival(at(now_ms), sent(sent_ms)), arrived_ms.map(at), "at {now_ms} ms");
         }
     }
 }

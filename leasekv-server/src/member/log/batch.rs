@@ -5,8 +5,8 @@
 //! - requests for [databases](crate::redis::database) other than 0
 //!
 //! From log format 5 on, a batch may instead contain one *part* of an [*outcome*](crate::redis::keyspace::outcome). The
-//! leader runs some requests, such as scripts, before it logs them. The outcome is the writes that they have made, and
-//! is logged in their place. A large outcome is split into parts, one per entry.
+//! leader runs some requests, such as scripts, before it logs them. The outcome is the writes that those requests have
+//! made, and is logged in place of the requests. A large outcome is split into parts, one per entry.
 //!
 //! A release that knows only format 1 sees an unknown command, so it rejects such a batch instead of misreading it.
 
@@ -185,7 +185,7 @@ impl Batch {
     }
 
     /// Returns the batches that carry an outcome, one for each of its `parts`. `self` must have no requests. It
-    /// provides the timestamp of all the batches, and the records of the first.
+    /// provides the timestamp for all the batches, and the metadata records for the first batch.
     pub(crate) fn with_outcome(&self, parts: Vec<Vec<u8>>) -> VecDeque<Batch> {
         let last = parts.len() as u64 - 1;
         let batches = (0..).zip(parts).map(|(earlier, part)| {

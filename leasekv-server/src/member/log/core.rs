@@ -148,6 +148,7 @@ impl Core {
         self.store.applied < self.consensus.log().commit_index()
     }
 
+    /// Whether the whole log is applied, so that no entry is in flight.
     pub(crate) fn has_applied_all(&self) -> bool {
         self.store.applied == self.consensus.log().last_index()
     }
@@ -158,8 +159,8 @@ impl Core {
     }
 
     /// Shortens the election timeout, because a client is waiting for a leader. The timeout stays unchanged if this
-    /// member has voted for another candidate and has no entry of this term yet: that candidate may be far away, and
-    /// still about to win.
+    /// member has voted for another candidate and has no entry of this term yet. That candidate may have a long round
+    /// trip, and may still be about to win.
     pub(crate) fn hurry_election(&mut self) {
         self.hurried_in = self.consensus.term();
         let has_voted = self.consensus.voted_for().is_some_and(|id| id != self.id());

@@ -1,12 +1,12 @@
 //! Detects that a leader's log contradicts entries that this member knows to be committed.
 //!
-//! Raft rules that out, unless a voter has lost acknowledged entries, as when an older copy of its directory goes
-//! unnoticed. This member may then have the last copy of those entries, so it must not overwrite them, and stops
-//! instead.
+//! Raft rules that out, unless a voter has lost acknowledged entries, for example because it was started from an older
+//! copy of its directory and no peer noticed. This member may then have the last copy of those entries, so it must not
+//! overwrite them, and stops instead.
 //!
 //! The check has two gaps:
 //!
-//! - A member records on disk that a write is committed only with the next write. So after a restart, its very last
+//! - A member stores the commit index on disk only together with the next write. So after a restart, its very last
 //!   writes can still be overwritten.
 //! - After a directory is restored from an older copy, two different entries can have the same index and term. That can
 //!   happen whether one member or the whole cluster was stopped to make the copy. The member with the newer data then

@@ -14,7 +14,7 @@ pub(crate) enum Upgrade {
     None,
     /// The switch is allowed, but the leader must first make sure that it has a quorum. Requests are held back
     /// meanwhile, because they may need the new format.
-    Awaited,
+    NeedsQuorum,
     /// This leader must append the switch now.
     Due(LogVersion),
 }
@@ -75,7 +75,7 @@ impl Format {
         self.stored_cluster_id
     }
 
-    /// Prints a log line saying that the applied `entry` has switched the log to `version`.
+    /// Prints a line to the server's log, saying that the applied `entry` has switched the log to `version`.
     pub(crate) fn log_switch(&self, entry: LogId, version: LogVersion) {
         let consequence = match self.is_new {
             true => "",
@@ -92,7 +92,7 @@ impl Format {
         } else if core.is_leading() && (core.consensus.is_up_to_date() || core.consensus.members().is_sole_voter()) {
             Upgrade::Due(self.allowed)
         } else {
-            Upgrade::Awaited
+            Upgrade::NeedsQuorum
         }
     }
 }

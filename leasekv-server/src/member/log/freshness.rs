@@ -6,24 +6,25 @@
 //! A follower serves `READONLY` clients from its own data, and must stop when that data is too old. Raft has no such
 //! measure: a follower that is cut off looks the same as one whose leader is idle.
 //!
-//! A follower's data counts as up to date at the arrival of a message from the leader, if the follower has applied
-//! everything that the leader has reported as committed, and the leader does not doubt its quorum. A leader's data is
-//! up to date while it holds a lease. Staleness is the time since the last such moment. There are two variants:
+//! A follower's data counts as up to date at the moment when a message from the leader arrives, on two conditions: the
+//! follower has applied everything that the leader has reported as committed, and the leader does not doubt its quorum.
+//! A leader's data is up to date while it holds a lease. Staleness is the time since the last such moment. There are
+//! two variants:
 //!
-//! - [`Freshness::is_fresh`] counts from the arrival of the message, which [`Backlog`] corrects for any time that it
-//!   waited unread. This decides whether the member is ready.
+//! - [`Freshness::is_fresh`] counts from the arrival of the message. If the message has waited unread in a socket,
+//!   [`ReceiveBacklog`] estimates when it arrived. This variant decides whether the member is ready.
 //! - [`Freshness::is_readable`] counts from when the leader sent the message, as estimated by [`Transit`], and so
-//!   includes the network delay. This decides whether stale reads are allowed.
+//!   includes the network delay. This variant decides whether stale reads are allowed.
 
 use std::time::Duration;
 
-use super::backlog::Backlog;
+use super::backlog::ReceiveBacklog;
 use super::batch::Batch;
 use super::transit::Transit;
 use leasekv::consensus::{Body, Consensus, Index, Message, Time};
 
 /// How stale a member's data may be before the member stops serving `READONLY` clients, which accept stale reads. An
-/// election takes less time than this, even on slow disks, so it does not interrupt those reads.
+/// election takes less time than this, even on slow disks, so an election does not interrupt those reads.
 const MAX_AGE: Duration = Duration::from_secs(5);
 /// How long an idle leader goes without a lease before it gets a new one, just to check that it still leads. Each check
 /// costs a log entry and a disk sync.
@@ -34,17 +35,18 @@ pub(crate) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.
     fresh_at: Option<Time>,
     /// The last commit index at which the data was up to date, and the value of `fresh_at` when that index was first
-    /// reached. It is the fallback for `fresh_at` if the leader turns out to be cut off. Only a new commit proves that
-    /// the leader has a quorum: an idle leader keeps sending heartbeats for seconds after it has been cut off.
-    proven: Option<(Index, Time)>,
-    /// Whether the last message of a leader has said that it doubts its quorum.
+    /// reached. `fresh_at` is set back to that time if the leader turns out to be cut off. Only a new commit proves
+    /// that the leader has a quorum. Heartbeats do not, because an idle leader keeps sending them for seconds after it
+    /// has been cut off.
+    fresh_at_commit: Option<(Index, Time)>,
+    /// Whether the leader has said in its last message that it doubts its quorum.
     is_leader_in_doubt: bool,
-    backlog: Backlog,
+    backlog: ReceiveBacklog,
     /// If the leader's last message may have waited unread, the earliest time at which it can have arrived.
     unread_since: Option<Time>,
     transit: Transit,
     /// Like `fresh_at`, but measured from when the leader sent its message instead of when it arrived.
-    current_at: Time,
+    fresh_by_send_time: Time,
     /// Whether the leader's last message was a part of a snapshot. Such a message has no commit index, so the commit
     /// index that Raft knows dates from before the transfer.
     is_commit_outdated: bool,
@@ -73,7 +75,7 @@ impl Freshness {
         }
         self.is_leader_in_doubt = in_doubt;
         self.is_commit_outdated = matches!(message.body, Body::Snapshot(_));
-        self.unread_since = self.backlog.date(now, stamp);
+        self.unread_since = self.backlog.earliest_arrival(now, stamp);
     }
 
     /// Records that the leader's snapshot has replaced the keys.
@@ -95,7 +97,7 @@ impl Freshness {
     /// The heartbeats since that commit prove nothing, because the majority may have elected another leader.
     pub(crate) fn note_links(&mut self, reaches_majority: bool) {
         if self.is_leader_in_doubt && !reaches_majority {
-            self.fresh_at = self.proven.map(|(_, at)| at);
+            self.fresh_at = self.fresh_at_commit.map(|(_, at)| at);
         }
     }
 
@@ -109,8 +111,8 @@ impl Freshness {
         let is_alone = consensus.members().is_sole_voter();
         let heard_ago = match consensus.is_leader() {
             true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
-            // A commit that takes longer than the lease gives no lease. It still shows that this member led when it
-            // created the entry.
+            // If a commit takes longer than the lease duration, the lease has expired before it can be used. The commit
+            // still shows that this member led when it created the entry.
             true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
             false => {
                 let waited = self.unread_since.map_or(Duration::ZERO, |at| consensus.now().since(at));
@@ -119,11 +121,11 @@ impl Freshness {
         };
         if let Some(ago) = heard_ago.filter(|_| is_up_to_date) {
             self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));
-            let left_at = if consensus.is_leader() { consensus.now() } else { self.transit.left_at };
-            self.current_at = self.current_at.max(left_at);
+            let last_sent_at = if consensus.is_leader() { consensus.now() } else { self.transit.last_sent_at };
+            self.fresh_by_send_time = self.fresh_by_send_time.max(last_sent_at);
             let commit = consensus.log().commit_index();
-            if consensus.is_leader() || self.proven.is_none_or(|(index, _)| index < commit) {
-                self.proven = self.fresh_at.map(|at| (commit, at));
+            if consensus.is_leader() || self.fresh_at_commit.is_none_or(|(index, _)| index < commit) {
+                self.fresh_at_commit = self.fresh_at.map(|at| (commit, at));
             }
         }
     }
@@ -151,7 +153,7 @@ impl Freshness {
     /// The [staleness](Self::staleness), including the network delay of the leader's messages.
     pub(crate) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let staleness = self.staleness(consensus, now)?;
-        Some(if consensus.is_leader() { staleness } else { staleness.max(now.since(self.current_at)) })
+        Some(if consensus.is_leader() { staleness } else { staleness.max(now.since(self.fresh_by_send_time)) })
     }
 
     /// Whether the data is recent, not counting the network delay. If that delay counted, load that saturates all links
@@ -162,8 +164,8 @@ impl Freshness {
 
     /// How stale this member's data may be; `None` if the member has not caught up since it started.
     ///
-    /// An idle leader renews its lease only every few seconds, so it cannot prove that its data is current. It still
-    /// reports zero, unless a renewal is overdue or it suspects that it has lost its quorum.
+    /// An idle leader renews its lease only every few seconds, so in between it cannot prove that its data is current.
+    /// It still reports zero, unless a renewal is overdue or it suspects that it has lost its quorum.
     fn staleness(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.is_leader() && !consensus.doubts_quorum();
@@ -187,7 +189,7 @@ mod tests {
         let at = |ms| Time::from_epoch(Duration::from_millis(ms));
         let verdicts = |it: &Freshness, ms| (it.is_fresh(&follower, at(ms)), it.is_readable(&follower, at(ms)));
         assert_eq!(verdicts(&Freshness::default(), 0), (false, false), "it has never caught up");
-        let heard = Freshness { current_at: at(1_000), fresh_at: Some(at(2_000)), ..Freshness::default() };
+        let heard = Freshness { fresh_by_send_time: at(1_000), fresh_at: Some(at(2_000)), ..Freshness::default() };
         assert_eq!(verdicts(&heard, 6_000), (true, true));
         assert_eq!(verdicts(&heard, 6_001), (true, false));
         assert_eq!(verdicts(&heard, 7_000), (true, false));

@@ -3,9 +3,9 @@
 //! # Problem
 //!
 //! A key must expire at the same log index on every member, so the leader puts a timestamp into each entry, and only
-//! those timestamps expire keys. They cannot simply come from the leader's wall clock. Wall clocks jump and differ
-//! between machines, so an election could end a TTL early, and a lock would then have two holders. Expiring a key a
-//! little late is harmless by comparison.
+//! those timestamps expire keys. The timestamps cannot simply come from the leader's wall clock. Wall clocks jump and
+//! differ between machines, so an election could end a TTL early, and a lock would then have two holders. Expiring a
+//! key a little late is harmless by comparison.
 //!
 //! # Method
 //!
@@ -17,8 +17,8 @@
 //! ```
 //!
 //! A new leader continues from this estimate, with the last entry in its log as the anchor. The leader's ReadIndex
-//! responses, which followers request regularly, also contain the log time. If one arrived after the anchor, the new
-//! leader extrapolates from that response too, and takes the higher result.
+//! responses, which followers request regularly, also contain the log time. If such a response arrived after the
+//! anchor, the new leader extrapolates from that response too, and takes the higher result.
 //!
 //! For example, an entry with the timestamp 10,000 ms takes 30 ms to arrive, and the follower is elected 700 ms later.
 //! It continues from 10,700 ms, while the old leader's time would be 10,730 ms. Existing keys expire 30 ms late.
@@ -26,22 +26,23 @@
 //! # Why it is correct
 //!
 //! An entry arrives after it was stamped. So apart from clock drift, the estimate is behind the leader's time by the
-//! entry's delay, and never ahead of it. A member cannot correct for that delay: an entry that was delayed looks the
-//! same as its own clock having run ahead, so any correction could end a TTL early.
+//! entry's delay, and never ahead of it. A member cannot correct for that delay: it cannot tell whether an entry was
+//! delayed or its own clock has run ahead, so any correction could end a TTL early.
 //!
 //! # Special cases
 //!
 //! - After a restart, a member does not know how old its entries are. Its peers send their own estimates in their
-//!   handshakes, as [*reports*](TimeReport). Until the member gets a new entry, it takes the lowest of these reports
-//!   and its own wall clock. The result is never less than the anchor's timestamp plus the time since startup. So the
-//!   downtime counts, but one fast wall clock cannot expire keys early if a peer reports a correct time.
+//!   handshakes, as [*reports*](TimeReport). Until the member gets a new entry, its estimate is the minimum of these
+//!   reports and of the time by its own wall clock. The result is never less than the anchor's timestamp plus the time
+//!   since startup. So the downtime counts, but one fast wall clock cannot expire keys early if a peer reports a
+//!   correct time.
 //! - The reply to `TIME` expires no key, so a follower uses a [more accurate estimate](LogTime::us_at) for it.
 //! - In log version 1, the log time is simply the wall clock.
 //!
 //! # How late keys expire after a failover
 //!
-//! - If the new leader kept running, keys are late by the delay of its predecessor's last timestamp. That is usually
-//!   milliseconds, but seconds if the connection had just stalled, or the member was just frozen.
+//! - If the new leader kept running, keys are late by the time that its predecessor's last timestamp took to arrive.
+//!   That is usually milliseconds, but seconds if the connection had just stalled, or the member was just frozen.
 //! - If the new leader has restarted and got no entry since, it relies on a peer's report. Keys are then late by the
 //!   sum of three terms: the delay of the last timestamp on its way to that peer, the delay of the report, and 0.2 % of
 //!   the time since the last entry.
@@ -53,11 +54,11 @@
 //! # The accuracy of `TIME`
 //!
 //! On a fast network, all members show the leader's wall clock within 2 ms. A follower lags by the shortest recent
-//! delay from the leader, and up to 1 ms more. Between writes, the drift of its clock adds to that. A step of the
-//! leader's wall clock below [`JUMP_MS`] shows only after the next write. A member that has restarted and reaches no
-//! other shows its own wall clock.
+//! delay from the leader, and up to 1 ms more. Between writes, the drift of its clock adds to that. If the leader's
+//! wall clock is adjusted by less than [`JUMP_MS`], `TIME` shows the change only after the next write. A member that
+//! has restarted and reaches no other member shows its own wall clock.
 //!
-//! The reply needs neither the disk nor a leader. Scripts that share a log entry may run ahead of `TIME` by a
+//! The reply to `TIME` needs neither the disk nor a leader. Scripts that share a log entry may run ahead of `TIME` by a
 //! microsecond each, because each script gets a later time than the one before.
 
 use std::collections::BTreeMap;
@@ -77,10 +78,11 @@ const ROUNDING_MS: u64 = 1;
 const JUMP_MS: u64 = 50;
 /// If the wall clock reads lower than expected by more than this, the step back is accepted at once. A smaller step
 /// must be confirmed by the next reading.
-const SURE_STEP_US: u64 = 1_000_000;
+const LARGE_STEP_BACK_US: u64 = 1_000_000;
 /// The guarantees assume that the members' clocks drift apart by at most one part in this many.
 const DRIFT_DIVISOR: u64 = 1_000;
-/// A clock that is 0.1 % fast gains one part in this many on a clock that is 0.1 % slow.
+/// The most that one clock can gain on another is the elapsed time divided by this. That is 0.2 %, for a clock that is
+/// 0.1 % fast and a clock that is 0.1 % slow.
 const GAIN_DIVISOR: u64 = 500;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -125,8 +127,8 @@ struct Anchor {
 /// Between entries, the member adds the time that has passed locally.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogTime {
-    /// The clock by which keys expire, which only log entries advance. Its value as of the last applied entry; on a
-    /// leader, as of the last appended entry.
+    /// The clock by which keys expire, which only log entries advance. This is its value as of the last applied entry
+    /// or, on a leader, as of the last appended entry.
     clock: Clock,
     /// The last applied entry that has a timestamp, or the snapshot that covers it.
     anchor: Anchor,
@@ -138,10 +140,10 @@ pub(crate) struct LogTime {
     /// This machine's wall-clock time.
     wall_clock: Reading,
     /// Whether the previous reading of the wall clock was ignored as too low.
-    doubts_wall_clock: bool,
+    was_wall_clock_low: bool,
     /// The recent reading of a leader's time that had the least delay, and that leader's term. It comes from an entry
     /// or from a peer's report, and is used only for [`us_at`](Self::us_at).
-    closest: Option<(Term, Reading)>,
+    least_delayed: Option<(Term, Reading)>,
     /// The peers' reports, and when they arrived. They are updated only while `anchor` is an entry that was read from
     /// disk.
     reports: Vec<(TimeReport, Time)>,
@@ -175,19 +177,19 @@ impl LogTime {
         match self.leading {
             _ if !self.version().has_own_clock() => self.wall_clock.ms_at(now),
             Some((_, reading)) => reading.ms_at(now).max(self.clock.ms()),
-            None => self.count_from(self.anchor, now),
+            None => self.extrapolate_from(self.anchor, now),
         }
     }
 
     /// Estimates the log time in microseconds, for `TIME`. A follower uses its least delayed reading, so that the
     /// result does not step back when a delayed entry arrives.
     pub(crate) fn us_at(&self, now: Time) -> u64 {
-        match (self.leading, self.closest) {
+        match (self.leading, self.least_delayed) {
             _ if !self.version().has_own_clock() => self.wall_clock.us_at(now),
             (Some((_, reading)), _) => reading.us_at(now).max(self.clock.ms().saturating_mul(1_000)),
             (None, Some((_, reading))) => reading.us_at(now),
-            // All members have restarted, or this one is cut off. The fraction of a millisecond comes from the local
-            // clock, because the estimate has none.
+            // All members have restarted, or this one is cut off. The estimate has whole milliseconds only, so the
+            // microseconds come from the local wall clock.
             (None, None) => self.ms_at(now).saturating_mul(1_000) + self.wall_clock.us_at(now) % 1_000,
         }
     }
@@ -197,17 +199,17 @@ impl LogTime {
         self.clock.to_unix_us(us)
     }
 
-    /// Records a reading of the time of the leader of `term`, which is a lower bound for that time. The reading with
-    /// the least delay is kept. So within a term, a new reading is ignored if it is lower than the previous one by more
-    /// than clock drift can explain.
+    /// Records a reading of the log time that comes from the leader of `term`. The reading was delayed on its way here,
+    /// so it is a lower bound. Only the reading with the least delay is kept. So within a term, a new reading is
+    /// ignored if it is lower than the previous one by more than clock drift can explain.
     fn note_reading(&mut self, term: Term, new: Reading) {
-        let is_closer = |(old_term, old): (Term, Reading)| {
+        let is_less_delayed = |(old_term, old): (Term, Reading)| {
             let old_us = old.us_at(new.at);
             let drift_us = (old_us - old.us_at(old.at)) / DRIFT_DIVISOR;
             term > old_term || term == old_term && new.at >= old.at && new.us_at(new.at) >= old_us - drift_us
         };
-        if self.closest.is_none_or(is_closer) {
-            self.closest = Some((term, new));
+        if self.least_delayed.is_none_or(is_less_delayed) {
+            self.least_delayed = Some((term, new));
         }
     }
 
@@ -218,17 +220,17 @@ impl LogTime {
 
     /// The log time from which a new leader continues.
     ///
-    /// The last entry alone can give too low a time. In an idle cluster it is seconds old, and this member may have
-    /// been frozen when it arrived, or may have been paused along with its clock since. A later ReadIndex response from
-    /// the same leader corrects that, and is as safe a lower bound as an entry.
-    fn take_over_from(&self, anchor: Anchor, now: Time) -> u64 {
+    /// The last entry alone can give too low a time. In an idle cluster that entry is seconds old. This member may have
+    /// been frozen when the entry arrived, or its machine may have been paused since, which also stops the monotonic
+    /// clock. A later ReadIndex response from the same leader corrects that, and is as safe a lower bound as an entry.
+    fn new_leader_ms(&self, anchor: Anchor, now: Time) -> u64 {
         let answer = self.answer.filter(|(term, reading)| *term == anchor.term && reading.at >= anchor.reading.at);
-        self.count_from(anchor, now).max(answer.map_or(0, |(_, reading)| reading.ms_at(now)))
+        self.extrapolate_from(anchor, now).max(answer.map_or(0, |(_, reading)| reading.ms_at(now)))
     }
 
     /// Extrapolates the log time from `anchor`. If the anchor was read from disk, its age is unknown, so the wall clock
     /// and the peers' reports are used too.
-    fn count_from(&self, anchor: Anchor, now: Time) -> u64 {
+    fn extrapolate_from(&self, anchor: Anchor, now: Time) -> u64 {
         let least_ms = anchor.reading.ms_at(now);
         if !anchor.is_restored {
             return least_ms;
@@ -247,8 +249,8 @@ impl LogTime {
     /// This member's report of the time, for a peer. `clock` is the keyspace's clock as of the index `applied`.
     ///
     /// The peer treats a [`TimeReport::Counted`] as proof that the leader's time has reached that value, and cannot
-    /// tell how old the underlying entry is. So the value excludes what this member's clock may have gained on the
-    /// leader's through drift, which adds up during a long partition.
+    /// tell how old the underlying entry is. So the most that this member's clock may have gained on the leader's is
+    /// subtracted from the value. Such drift adds up during a long partition.
     pub(crate) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
         let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
         if anchor.is_restored || !clock.log_version().has_own_clock() {
@@ -259,6 +261,7 @@ impl LogTime {
         TimeReport::Counted { term: anchor.term.0, ms }
     }
 
+    /// Records the times that the peers have reported in their handshakes.
     pub(crate) fn note_reports(&mut self, peers: &Peers) {
         if self.anchor.is_restored {
             self.reports = peers.time_reports().collect();
@@ -348,13 +351,13 @@ impl LogTime {
 
     /// Whether some follower may have lost track of the cluster-wide time in a restart, and still needs the timestamp
     /// of a new log entry. Always `false` unless this member leads.
-    pub(crate) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
+    pub(crate) fn has_peer_without_time(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
         self.version().has_own_clock() && consensus.match_indices().any(is_uninformed)
     }
 
-    /// Records the local wall-clock time, `wall_ms`. A newly elected leader also scans its
-    /// unapplied entries, so that its timestamps continue from the last one in the log.
+    /// Records the local wall-clock time, `wall_ms`. A newly elected leader also scans its unapplied entries, so that
+    /// its timestamps continue from the last one in the log.
     ///
     /// `clock` is the keyspace's expiry clock as of `applied`, the last applied index.
     pub(crate) fn update(&mut self, consensus: &Consensus<Batch>, applied: Index, clock: Clock, wall_ms: u64) {
@@ -369,7 +372,7 @@ impl LogTime {
             self.restored_by_peers = peers.map(|peer| (*peer, consensus.log().last_index())).collect();
             let anchor;
             (self.clock, anchor) = self.at_end_of_log(consensus, applied, clock);
-            self.leading = Some((consensus.term(), Reading { ms: self.take_over_from(anchor, now), at: now }));
+            self.leading = Some((consensus.term(), Reading { ms: self.new_leader_ms(anchor, now), at: now }));
         }
     }
 
@@ -381,8 +384,8 @@ impl LogTime {
     fn note_wall_clock(&mut self, new: Reading) {
         let lag_us = self.wall_clock.us_at(new.at).saturating_sub(new.us_at(new.at));
         let is_beyond_rounding = lag_us > ROUNDING_MS * 1_000;
-        let has_stepped_back = lag_us > SURE_STEP_US || is_beyond_rounding && self.doubts_wall_clock;
-        self.doubts_wall_clock = is_beyond_rounding && !has_stepped_back;
+        let has_stepped_back = lag_us > LARGE_STEP_BACK_US || is_beyond_rounding && self.was_wall_clock_low;
+        self.was_wall_clock_low = is_beyond_rounding && !has_stepped_back;
         if lag_us == 0 || has_stepped_back {
             self.wall_clock = new;
         }
@@ -472,17 +475,17 @@ mod tests {
 
     #[test]
     fn time_has_microseconds_in_each_role() {
-        let (wall_clock, closest) = (reading(70_000, 0), Some((Term(2), reading(20_000, 0))));
+        let (wall_clock, least_delayed) = (reading(70_000, 0), Some((Term(2), reading(20_000, 0))));
         for (role, time, expected) in [
-            ("leader", LogTime { closest, ..leader() }, 10_001_234),
+            ("leader", LogTime { least_delayed, ..leader() }, 10_001_234),
             (
                 "leader behind its entry",
                 LogTime { leading: Some((Term(2), reading(9_000, 0))), ..leader() },
                 10_000_000,
             ),
-            ("follower", LogTime { closest, ..follower() }, 20_001_234),
+            ("follower", LogTime { least_delayed, ..follower() }, 20_001_234),
             ("follower without a reading", follower(), 10_001_234),
-            ("member of version 1", LogTime { closest, clock: Clock::default(), ..leader() }, 70_001_234),
+            ("member of version 1", LogTime { least_delayed, clock: Clock::default(), ..leader() }, 70_001_234),
         ] {
             assert_eq!(
                 LogTime { wall_clock, ..time }.us_at(Time::from_epoch(Duration::from_micros(1_234))),
@@ -506,7 +509,7 @@ mod tests {
             let members = Members::new(Id(1), &[Id(2)]);
             let mut peers =
                 Peers::start(&members, String::new(), 8, &Metadata::new(), at(0)).expect("nothing is stored");
-            let mut time = LogTime { closest: Some((Term(2), reading(10_000, 1_000))), ..follower() };
+            let mut time = LogTime { least_delayed: Some((Term(2), reading(10_000, 1_000))), ..follower() };
             peers.note_time(at(at_ms), Id(2), TimeReport::Counted { term, ms });
             time.note_reports(&peers);
             assert_eq!(time.us_at(at(11_000)), 1_000 * expected_ms, "term {term}, {ms} at {at_ms}");
@@ -517,7 +520,7 @@ mod tests {
     #[test]
     fn a_snapshot_gives_the_time_as_an_entry_does() {
         let consensus = Consensus::new(Id(1), &[Id(2)], Options::default(), 1, at(1_000));
-        let mut time = LogTime { closest: Some((Term(0), reading(10_000, 0))), ..follower() };
+        let mut time = LogTime { least_delayed: Some((Term(0), reading(10_000, 0))), ..follower() };
         let mut clock = time.clock;
         clock.advance_to(50_000);
         time.note_snapshot(&consensus, clock);
@@ -537,7 +540,7 @@ mod tests {
         ] {
             let mut time = follower();
             time.note_answer(Term(term), ms, at(at_ms));
-            assert_eq!(time.take_over_from(anchor, at(3_000)), expected, "term {term}, {ms} at {at_ms}");
+            assert_eq!(time.new_leader_ms(anchor, at(3_000)), expected, "term {term}, {ms} at {at_ms}");
         }
     }
 

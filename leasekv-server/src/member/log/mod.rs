@@ -2,15 +2,15 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | [`batch`] | the command in a log entry: the requests of one iteration |
-//! | `observer` | lets the driver follow which entry is being applied |
+//! | [`batch`] | the content of a log entry: the writes from one iteration of the event loop |
+//! | `observer` | lets the event loop follow which entry is being applied |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `progress` | measures how long requests have waited for a commit |
 //! | `core` | the state that all components share: the log, the keyspace, and who leads |
 //! | `divergence` | detects a leader that would overwrite committed entries |
 //! | `format` | decides when the log switches to a later version |
-//! | `backlog` | the age of messages that have waited unread |
+//! | `backlog` | estimates when the leader's messages arrived, if they have waited unread |
 //! | `transit` | estimates when the leader sent its messages |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | `pacing` | shares a leader's time between its clients and the snapshots that it sends |

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use super::batch::Batch;
 use leasekv::consensus::Index;
 
-/// Is called before and after a member applies an entry with a batch.
+/// A member calls this observer before and after it applies a log entry that contains a [`Batch`].
 pub trait ApplyObserver: Debug + Send {
     fn before(&mut self, index: Index, batch: &Batch);
 

@@ -1,18 +1,19 @@
 //! Divides a leader's time between serving its clients and sending snapshots.
 //!
-//! A snapshot is sent in small parts, and each flush of Raft's messages encodes one part for a follower. That keeps an
-//! idle leader's *turns* (iterations of the event loop) short. But a busy leader has few, long turns. At one part per
-//! turn, the leader would compact its log before the snapshot had arrived, and the follower would never catch up.
+//! A snapshot is sent in small parts, and each flush of Raft's messages encodes one part for a follower. Small parts
+//! keep an idle leader's *turns* (iterations of the event loop) short. But a busy leader has few, long turns. At one
+//! part per turn, the leader would compact its log before the snapshot had arrived, and the follower would never catch
+//! up.
 //!
-//! So while more parts are due, a turn keeps sending them for half as long as the leader has spent on other work since
-//! it last sent any. For example, 40 ms of requests are followed by 20 ms of parts. Snapshots thus get a third of a
-//! busy leader's time.
+//! So while more parts are due, a turn keeps sending parts for a share of time: half of the time that the leader has
+//! spent on other work since the last part. For example, 40 ms of requests are followed by 20 ms of parts. Snapshots
+//! thus get a third of a busy leader's time.
 
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Time};
 
 /// The ratio of a busy leader's time for other work to its time for sending snapshot parts.
-const WORK_PER_TRANSFER: u32 = 2;
+const WORK_TO_SNAPSHOT_RATIO: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
@@ -31,7 +32,7 @@ impl Pacing {
     fn repeat(&mut self, clock: &impl Fn() -> Time, mut send: impl FnMut() -> bool) {
         let until = self.paused_at.take().map_or(Time::ZERO, |paused_at| {
             let now = clock();
-            now + now.since(paused_at) / WORK_PER_TRANSFER
+            now + now.since(paused_at) / WORK_TO_SNAPSHOT_RATIO
         });
         while self.paused_at.is_none() && send() {
             self.paused_at = Some(clock()).filter(|now| *now >= until);
@@ -39,7 +40,7 @@ impl Pacing {
     }
 }
 
-/// Returns whether a part was sent, and another message is due at once.
+/// Flushes Raft's messages once. Returns whether a snapshot part was sent, and another message is due at once.
 fn flush_once(consensus: &mut Consensus<Batch>) -> bool {
     let (now, earlier) = (consensus.now(), consensus.outbox().len());
     consensus.flush(now);

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Applying an entry, or learning that a peer is busy, counts as progress. A gap between two *turns* (iterations of the
-//! event loop) counts as at most one second of waiting: the time of the last progress is moved forward by the
-//! remainder.
+//! event loop) counts as at most one second of waiting: if the gap is longer, the time of the last progress is moved
+//! forward by the excess.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -62,7 +62,8 @@ impl Progress {
         self.awaited_at.is_some_and(|turn| self.timeout_at(arrived_at, timeout) <= turn)
     }
 
-    /// When the next turn is needed while requests are waiting, so that an idle sleep is not mistaken for a freeze.
+    /// The latest time for the next turn; `None` if no request is waiting. If the event loop slept longer, the gap
+    /// would be mistaken for a freeze, and would not count towards the timeouts.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.awaited_at.map(|at| at + LONGEST_STEP)
     }

@@ -2,9 +2,9 @@
 //!
 //! A read must see everything that was committed before it arrived. So the leader has to be sure that no newer leader
 //! had committed anything by then. A valid *lease* proves that: for some time after a commit, no other leader can
-//! commit. Without a lease, the leader sends a *round* of empty appends, as in Raft's ReadIndex, and a quorum's
-//! responses prove it. A read from the leader's own client waits for that round. If a follower has sent a ReadIndex
-//! request for its clients' reads, the leader's response waits for the round.
+//! commit. Without a lease, the leader sends a *round* of empty appends, as in Raft's ReadIndex, and the responses of a
+//! quorum prove that it still leads. A read from the leader's own client waits for that round. If a follower has sent a
+//! ReadIndex request for its clients' reads, the leader's response waits for the round.
 //!
 //! A round costs a round trip, but no disk sync. A lease costs a log entry and a sync, but then makes reads free for
 //! its duration. So occasional reads use rounds, and the leader renews its lease only while reads are frequent.
@@ -32,9 +32,11 @@ pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
 pub(crate) struct Reads {
     /// Whether a read was answered in this turn.
     pub has_readers: bool,
-    /// The times of the last turns that served reads since an entry was proposed, oldest first. These times are moved
-    /// forward by the time that reads spend waiting for a round. A client cannot send its next read while it waits, so
-    /// slow rounds would otherwise make its reads look infrequent.
+    /// When the last few turns that served reads took place, oldest first. The list is cleared when an entry is
+    /// proposed.
+    ///
+    /// A client cannot send its next read while it waits for a round, so slow rounds would make its reads look
+    /// infrequent. To prevent that, the listed times are moved forward by the time that reads spend waiting.
     turns: VecDeque<Time>,
     /// The time of the last turn, if a read was still waiting for a round at its end.
     waiting_since: Option<Time>,
@@ -84,7 +86,8 @@ impl Reads {
         self.turns.clear();
     }
 
-    /// Whether reads are frequent, and less than half of the lease is left. The only voter needs no lease.
+    /// Whether reads are frequent, and less than half of the lease is left. Always `false` for a sole voter and with
+    /// quorum reads, because neither needs a lease.
     pub(crate) fn must_renew(&self, core: &Core) -> bool {
         let consensus = &core.consensus;
         self.turns.len() == TURNS_FOR_A_LEASE

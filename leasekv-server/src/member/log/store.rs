@@ -23,13 +23,15 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Recoverable;
 
-/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. A large snapshot
-/// takes long to send, so with a larger keyspace, a follower may fall further behind before it needs one.
-const SHARE_OF_KEYS: usize = 16;
+/// The in-memory log may grow to the keyspace's size divided by this, even if that exceeds `log_bytes`. A large
+/// snapshot takes long to send. So the larger the keyspace, the further a follower may fall behind before it needs a
+/// snapshot. A single server divides `log_bytes` by this instead.
+const LOG_SIZE_DIVISOR: usize = 16;
 /// As long as the keyspace has never exceeded this size, its snapshots are too small to be worth freeing early.
 const SMALL_KEYSPACE_BYTES: Budget = Budget { usual: 128 << 10, least: 1 << 10 };
 
-/// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
+/// A copy of a member's keys as of one log entry. That entry asks all members to keep such a copy, so that `member
+/// verify` can compare the copies.
 #[derive(Debug)]
 pub struct Checkpoint {
     /// The number that was passed to [`Member::request_checkpoint`](crate::member::Member::request_checkpoint).
@@ -117,18 +119,19 @@ impl Store {
     /// snapshot only if a follower needs one. While a snapshot exists, each write must first copy the data that it
     /// changes.
     ///
-    /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
-    /// A single server keeps less, because nobody can fall behind it.
+    /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see
+    /// `LOG_SIZE_DIVISOR`. A single server keeps less, because nobody can fall behind it.
     pub(crate) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = match consensus.members().is_sole_voter() && consensus.members().peers().is_empty() {
-            true => log_bytes / SHARE_OF_KEYS,
-            false => log_bytes.max(self.keyspace.used_memory() / SHARE_OF_KEYS),
+            true => log_bytes / LOG_SIZE_DIVISOR,
+            false => log_bytes.max(self.keyspace.used_memory() / LOG_SIZE_DIVISOR),
         };
         if self.compactor.is_needed(consensus) {
             self.take_snapshot(consensus);
         }
-        // Keep the entries with the parts of an unfinished outcome. The keyspace shares their memory, so removing them
-        // would free nothing, and a follower may still need them.
+        // If the last part of an outcome is not applied yet, keep the entries with its earlier parts. The keyspace
+        // holds those parts and shares the entries' memory, so removing the entries would free nothing. Also, a
+        // follower may still need them.
         let parts = self.keyspace.parts_mut().len() as u64;
         let through = Index(self.applied.0.saturating_sub(parts));
         let (used_memory, max_bytes) = (self.keyspace.used_memory(), self.max_log_bytes(log_bytes));
@@ -180,8 +183,9 @@ impl Store {
 
 /// Runs the requests of a batch without sending replies.
 ///
-/// The parts of an outcome are collected, and run with the last one. A leader appends nothing between its parts. So if
-/// any other batch follows a part, it comes from a later leader, and the collected parts are discarded.
+/// The parts of an outcome are collected, and all run when the last part is applied. A leader appends nothing between
+/// the parts of an outcome. So if any other batch comes before the last part, that batch is from a later leader, and
+/// the collected parts are discarded.
 pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     run_batch(keyspace, batch, &mut ());
 }
@@ -253,29 +257,29 @@ fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
 /// The words of several requests, one after the other.
 pub(crate) type Words<'r> = SmallVec<[&'r [u8]; 4 * PREFETCHED_REQUESTS]>;
 
-/// Calls `run` for each request, in order. `next` appends the words of a request, and returns its command. Prefetches
-/// the keys of several requests at a time, so that their cache misses overlap.
+/// Calls `run` for each request, in order. `next` appends the words of a request, and returns its command and a value
+/// that is passed on to `run`. Prefetches the keys of several requests at a time, so that their cache misses overlap.
 pub(crate) fn run_each<'r, W>(
     keyspace: &mut Keyspace,
     mut next: impl FnMut(&mut Words<'r>) -> Option<(&'static Spec, W)>,
     mut run: impl FnMut(&mut Keyspace, &'static Spec, &[&'r [u8]], &W),
 ) {
-    let (mut words, mut some) = (Words::new(), SmallVec::<[_; PREFETCHED_REQUESTS]>::new());
+    let (mut words, mut group) = (Words::new(), SmallVec::<[_; PREFETCHED_REQUESTS]>::new());
     loop {
-        while some.len() < PREFETCHED_REQUESTS
+        while group.len() < PREFETCHED_REQUESTS
             && let start = words.len()
-            && let Some((spec, waiting)) = next(&mut words)
+            && let Some((spec, extra)) = next(&mut words)
         {
-            some.push((spec, start..words.len(), waiting));
+            group.push((spec, start..words.len(), extra));
         }
-        keyspace.prefetch_requests(some.iter().map(|(spec, range, _)| (*spec, &words[range.clone()])));
-        for (spec, range, waiting) in &some {
-            run(keyspace, spec, &words[range.clone()], waiting);
+        keyspace.prefetch_requests(group.iter().map(|(spec, range, _)| (*spec, &words[range.clone()])));
+        for (spec, range, extra) in &group {
+            run(keyspace, spec, &words[range.clone()], extra);
         }
-        if some.len() < PREFETCHED_REQUESTS {
+        if group.len() < PREFETCHED_REQUESTS {
             return;
         }
-        some.clear();
+        group.clear();
         words.clear();
     }
 }

@@ -4,32 +4,36 @@
 //! old. Messages carry the leader's send time, the *stamp*, but the two members' monotonic clocks cannot be compared
 //! directly. Two facts give a lower bound for the send time:
 //!
-//! - Links preserve order. So a message that arrives after the echo of a probe was sent after that probe was.
-//! - If a message's stamp is `d` later than an earlier one's, it was sent at least `d` later, less the clock drift.
+//! - This member sends *probes*, which the leader echoes, and TCP preserves order. So if a message arrives after an
+//!   echo, the leader sent that message after this member sent the probe.
+//! - If the stamps of two messages differ by `d`, then by this member's clock the second message was sent at least `d`
+//!   after the first, minus the possible clock drift.
 //!
-//! The estimate is the higher of the two bounds. For example, if a probe sent at 10 s was echoed before the message
-//! with the stamp 500 s arrived, then the message with the stamp 501 s was sent at about 11 s or later. The second
-//! bound keeps the estimate current if only the probes are delayed, on their way to the leader.
+//! The estimate is the higher of the two bounds. For example, this member sends a probe at 10 s by its own clock, and
+//! gets the echo. Then a message with the stamp 500 s arrives, which must have been sent at 10 s or later. So a message
+//! with the stamp 501 s was sent at about 11 s or later. The second bound keeps the estimate current if only the probes
+//! are delayed, on their way to the leader.
 
 use std::mem::replace;
 
 use leasekv::consensus::{Term, Time};
 
 /// The rates of two members' clocks differ by at most one part in this many.
-const DRIFT: u32 = 500;
+const DRIFT_DIVISOR: u32 = 500;
 
 #[derive(Debug, Default)]
 pub(super) struct Transit {
-    /// The term of the last message, and whether its leader had echoed a probe.
+    /// The term of the last message, and whether its leader had echoed a probe. The estimate starts anew when either
+    /// changes.
     basis: (Term, bool),
     /// The latest stamp, by the leader's clock.
     stamp: Time,
-    /// The earliest time by this member's clock that `stamp` can correspond to.
+    /// A lower bound for the moment of `stamp`, by this member's clock.
     stamped_at: Time,
     /// When the last message arrived.
     arrived_at: Time,
     /// The estimated time at which the leader sent the last message.
-    pub left_at: Time,
+    pub last_sent_at: Time,
 }
 
 impl Transit {
@@ -38,17 +42,17 @@ impl Transit {
     pub(super) fn note(&mut self, now: Time, (term, stamp): (Term, Time), is_heartbeat: bool, echoed: Option<Time>) {
         let (basis, pause) = ((term, echoed.is_some()), now.since(replace(&mut self.arrived_at, now)));
         if replace(&mut self.basis, basis) != basis {
-            (self.stamp, self.stamped_at, self.left_at) = (stamp, echoed.unwrap_or(now), Time::ZERO);
+            (self.stamp, self.stamped_at, self.last_sent_at) = (stamp, echoed.unwrap_or(now), Time::ZERO);
         } else if stamp > self.stamp {
             let later = stamp.since(replace(&mut self.stamp, stamp));
-            let counted = self.stamped_at + (later - later / DRIFT).min(now.since(self.stamped_at));
+            let counted = self.stamped_at + (later - later / DRIFT_DIVISOR).min(now.since(self.stamped_at));
             self.stamped_at = counted.max(echoed.unwrap_or(Time::ZERO));
         } else if is_heartbeat {
             // A busy leader repeats a keep-alive with its old stamp. It acknowledges no write meanwhile, so this
             // member's data does not get any staler.
-            self.left_at = self.left_at + pause;
+            self.last_sent_at = self.last_sent_at + pause;
         }
-        self.left_at = self.left_at.max(self.stamped_at);
+        self.last_sent_at = self.last_sent_at.max(self.stamped_at);
     }
 }
 
@@ -63,7 +67,7 @@ mod tests {
         let (mut transit, at) = (Transit::default(), |second| Time::from_epoch(Duration::from_secs(second)));
         heartbeats.map(|(now, stamp, echoed)| {
             transit.note(at(now), (Term(1), at(stamp)), true, Some(at(echoed)));
-            at(now).since(transit.left_at).as_secs()
+            at(now).since(transit.last_sent_at).as_secs()
         })
     }
 

@@ -1,7 +1,7 @@
 //! Decides whether this member accepts the handshake on an incoming connection.
 //!
 //! The network can delay a handshake, so it may arrive after a newer one from the same peer. The decision therefore
-//! applies only to the connection that carried it. Closing a rejected connection does not mark the peer as
+//! applies only to the connection that carried the handshake. Closing a rejected connection does not mark the peer as
 //! disconnected. After a handshake is accepted, the peer's earlier connection stays open until a further message
 //! arrives on the new one.
 //!
@@ -56,13 +56,13 @@ impl Peers {
                 peer.rejected = refusal;
                 // The peer has turned out to belong to another cluster, so its earlier rejection of this member is
                 // void.
-                if peer.answer.is_unproven && peer.active_rejection() == Some(Refusal::Stranger) {
+                if peer.answer.lacks_lineage && peer.active_rejection() == Some(Refusal::Stranger) {
                     peer.answer.refusal = None;
                 }
             }
         }
         if refusal != Some(Refusal::Removed) {
-            self.note_log(handshake.is_some_and(|sent| sent.state.has_log));
+            self.note_peer_has_log(handshake.is_some_and(|sent| sent.state.has_log));
         }
         (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
     }
@@ -74,7 +74,7 @@ impl Peers {
             Relation::Strangers => return Some(Refusal::Stranger),
             Relation::Forked => !self.is_single(),
             _ if self.removed.contains(&from) => return Some(Refusal::Removed),
-            Relation::Unknown => self.committed_id.is_some() && !self.may_lag(from, handshake),
+            Relation::Unknown => self.committed_id.is_some() && !self.may_be_lagging_member(from, handshake),
             Relation::SameCluster => false,
         };
         let lost = handshake.and_then(|sent| self.lost_data(from, sent));
@@ -85,26 +85,26 @@ impl Peers {
     ///
     /// Such a server may run on an old copy of its directory from before its cluster grew, and may have committed a new
     /// cluster ID since. Its former peers then look [forked](Relation::Forked): they have another cluster ID, but know
-    /// its directory. The server must not treat them as strangers, because only their rejection shows it that it is
-    /// outdated.
+    /// its directory. The server must not treat them as strangers, because it ignores a stranger's rejection, and only
+    /// their rejection can tell it that its directory is outdated.
     pub(super) fn is_single(&self) -> bool {
         self.members.is_sole_voter() && self.members.peers().is_empty()
     }
 
     /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
-    fn may_lag(&self, from: Id, handshake: Option<&Handshake>) -> bool {
+    fn may_be_lagging_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
         // Release 0.1.0 sends no lineage. It cannot read a log with a cluster ID, so such a sender cannot be a member.
         let Some(handshake) = handshake.filter(|sent| sent.lineage.is_some()) else {
             return false;
         };
         let has_stamp = self.peers.get(&from).is_some_and(|peer| peer.directory.stamp.is_some());
         let is_behind = self.members.is_peer(from) && handshake.log.term <= self.log.term;
-        // The sender is plausible if it is empty, if it has taken part here before, or if it is in the configuration
-        // and its term is not ahead of this member's.
+        // The sender may be a member if its log is empty, if it has taken part here before, or if it is in the
+        // configuration and its term is not ahead of this member's.
         !handshake.state.has_log || has_stamp || is_behind
     }
 
-    /// Returns how a member has lost data; `None` if there is no sign of that.
+    /// Returns `OldCopy` or `Emptied` if the handshake shows that its sender has lost data; otherwise `None`.
     fn lost_data(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
         // Both logs are empty, so there is no sign that the cluster ever had data that the peer could have lost.
@@ -125,8 +125,9 @@ impl Peers {
     /// Whether a handshake only seems to show lost data because it is stale: the process that sent it has since
     /// reported a newer state on another connection.
     ///
-    /// Usually the network has delayed such a handshake, and its sender has already abandoned the connection. It is
-    /// rejected anyway, because a virtual machine that was rolled back together with its memory looks the same.
+    /// Usually the network has delayed such a handshake, and its sender has already abandoned the connection. The
+    /// handshake is rejected anyway, because a virtual machine that was rolled back together with its memory looks the
+    /// same.
     pub(crate) fn is_stale_handshake(&self, from: Id, handshake: &Handshake) -> bool {
         let stamps = self.peers.get(&from).and_then(|peer| peer.directory.stamp).zip(handshake.history.stamp());
         stamps.is_some_and(|(known, sent)| known.is_of_same_start(&sent))
@@ -161,8 +162,8 @@ impl Peers {
         (peer.state, peer.disk) = (handshake.map(|it| it.state), DiskState::Works);
         let origin = handshake.and_then(|it| it.history.origin());
         if origin.is_some() && origin != peer.directory.origin {
-            // The peer has a different directory than before. It was accepted, so it lost the old directory before the
-            // cluster had a log. Forget the stamp of the old directory.
+            // The peer has a different directory than before. Its handshake was accepted nevertheless, so the peer must
+            // have lost the old directory before the cluster had a log. Forget the stamp of the old directory.
             if peer.directory.origin.is_some() {
                 peer.directory.stamp = None;
                 let is_new_cluster = !self.status.has_log && peer.state.is_some_and(|it| !it.has_log);

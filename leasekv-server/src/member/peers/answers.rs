@@ -1,8 +1,8 @@
 //! Builds this member's handshake, and handles the peers' responses to it.
 //!
-//! A peer's rejection takes this member out of Raft. But a rejection by a *stranger*, a member of another cluster with
-//! the same member IDs, must not do that, or a wrong address could stop a healthy cluster. So a stranger's response
-//! only fails the connection.
+//! If a peer rejects this member's handshake, this member stops taking part in Raft. But a rejection by a *stranger*, a
+//! member of another cluster with the same member IDs, must not do that, or a wrong address could stop a healthy
+//! cluster. So a stranger's response only makes that one connection fail.
 //!
 //! Terms:
 //!
@@ -51,8 +51,8 @@ impl Peers {
             Some(Relation::Forked) => !self.is_single(),
             Some(Relation::SameCluster | Relation::Unknown) => false,
             // The peer runs release 0.1.0, which sends no lineage and cannot read a log with a cluster ID. So the peer
-            // is a stranger if this cluster has an ID. It is also one if this member has rejected its handshake as a
-            // stranger's.
+            // is a stranger if this cluster has an ID. It is also a stranger if this member has rejected its handshake
+            // as a stranger's.
             None => self.committed_id.is_some() || self.peer(from).active_rejection() == Some(Refusal::Stranger),
         };
         let peer = self.peer(from);
@@ -64,7 +64,7 @@ impl Peers {
             });
         }
         peer.answer.refusal = refusal;
-        peer.answer.is_unproven = theirs.is_none();
+        peer.answer.lacks_lineage = theirs.is_none();
         peer.answer.is_recovered = answer == Some(&former::dismissal());
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
@@ -74,9 +74,10 @@ impl Peers {
         Ok(())
     }
 
-    /// Records that a peer has refused the connection without responding to the handshake, because it does not know this
-    /// member. If this is a new member without a configuration, the refusal counts as temporary. Peers do not know such
-    /// a member while its removal is uncommitted, and it must retry to learn whether the removal commits.
+    /// Records that a peer has refused the connection without responding to the handshake, because it does not know
+    /// this member. If this is a new member that has no configuration yet, the refusal counts as temporary. The member
+    /// may be in the middle of being removed: peers do not know it while that removal is uncommitted, and it must retry
+    /// to learn whether the removal commits.
     pub(crate) fn note_unrecognised(&mut self, by: Id) {
         self.peer(by).answer.is_refusal_temporary = self.members.voters().is_empty();
     }

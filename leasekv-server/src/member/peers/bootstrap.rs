@@ -13,7 +13,7 @@ impl Peers {
     /// Whether members with empty logs may bootstrap a new cluster. That is safe only if no peer has data.
     ///
     /// So every reachable peer must have reported an empty log. Unreachable peers are assumed to be empty, unless this
-    /// member has ever seen a peer with data, or [awaits all](Self::await_all).
+    /// member has ever seen a peer with data, or [`await_all`](Self::await_all) was called.
     pub fn may_bootstrap(&self, now: Time) -> bool {
         self.peer_with_possible_data(now).is_none()
     }
@@ -37,9 +37,9 @@ impl Peers {
         self.awaits_all = true;
     }
 
-    /// Records whether a peer has log entries. If it has, this member remembers on disk that the cluster is
+    /// Records whether a peer has log entries. If the peer has any, this member remembers on disk that the cluster is
     /// bootstrapped.
-    pub(super) fn note_log(&mut self, has_log: bool) {
+    pub(super) fn note_peer_has_log(&mut self, has_log: bool) {
         if has_log && !self.is_bootstrapped {
             self.is_bootstrapped = true;
             self.save_schedule.has_new_history = true;
@@ -52,7 +52,7 @@ impl Peers {
         let peer = self.peer(from);
         if peer.process.version.is_none() {
             peer.state = Some(Status { has_log, lacks_room: false });
-            self.note_log(has_log);
+            self.note_peer_has_log(has_log);
         }
     }
 

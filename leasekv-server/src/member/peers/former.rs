@@ -1,8 +1,9 @@
 //! The clusters that a member has left by `member recover`.
 //!
 //! `member recover` makes one member a new cluster. The other members of the old cluster may come back and form a
-//! majority, and then two clusters would serve. But they still connect to the recovered member, which recognizes them
-//! and responds that they were removed. That makes their processes exit, even if they run an earlier release.
+//! majority, and then two clusters would serve. But those members still connect to the recovered member, which
+//! recognizes them and responds that they were removed. That response makes their processes exit, even if they run an
+//! earlier release.
 //!
 //! A former member is recognized by its [*lineage*](super::lineage), which it sends in its handshake: the random ID of
 //! its cluster, and the IDs of the data directories that it knows.
@@ -28,7 +29,8 @@ impl FormerClusters {
         read(metadata, FORMER_CLUSTERS)
     }
 
-    /// Adds the cluster of the directory with this `metadata`. `logged_id` is the random cluster ID in its log.
+    /// Records the cluster that a directory is leaving. `cluster` is the cluster ID in the connection headers,
+    /// `logged_id` is the random cluster ID in the directory's log, and `metadata` is the directory's metadata.
     pub(crate) fn add(&mut self, cluster: u128, logged_id: Option<u64>, metadata: &Metadata) -> Result<(), String> {
         let (history, _): (History, bool) = read(metadata, HISTORY)?;
         let (committed_id, peer_origins) = read(metadata, LINEAGE)?;

@@ -69,13 +69,13 @@ impl Peers {
     }
 
     /// Whether a connecting server was in the same cluster as this member before `member recover`. `cluster` is the
-    /// cluster ID in the header of its connection, which differs from this member's. If the result is `true`, the
-    /// caller must send the [`dismissal`](super::former::dismissal), a response that makes the server exit.
+    /// cluster ID in the header of the server's connection, and differs from this member's cluster ID. If the result is
+    /// `true`, the caller must send the [`dismissal`](super::former::dismissal), a response that makes the server exit.
     pub(crate) fn is_former_member(&self, from: Id, cluster: u128, handshake: &Handshake) -> bool {
         self.former_clusters.include(self.members.own_id(), from, cluster, handshake)
     }
 
-    /// The peer, if any, that has rejected this member because `member recover` has made that peer a new cluster.
+    /// Returns a peer that has left this cluster by `member recover`, and has rejected this member for that reason.
     pub(crate) fn recovered_peer(&self) -> Option<Id> {
         self.peers.iter().find_map(|(id, peer)| peer.answer.is_recovered.then_some(*id))
     }

@@ -1,20 +1,20 @@
 //! Detects that a member's data directory has been replaced by an older copy.
 //!
 //! A member that is restored from a backup has forgotten votes and acknowledged entries, which breaks Raft's
-//! guarantees. It cannot notice that by itself, so its peers check it.
+//! guarantees. The member cannot notice the loss by itself, so its peers check for it.
 //!
 //! At each startup, the member adds a record to the *history* in its directory. The record has a random ID, and a
 //! counter that grows with disk writes. The member reports its latest durable record to its peers as a *version stamp*,
-//! which they remember. When it connects again, it sends its whole history, which must include that stamp.
+//! which they remember. When the member connects again, it sends its whole history, which must include that stamp.
 //!
 //! In an older copy of the directory, the record is missing or has a lower counter. For example, a peer remembers
 //! startup 3 with ID `a` and counter 50. A copy that was made soon after startup 3 has a counter below 50. A copy that
 //! was made before startup 3 lacks that record, and draws a different random ID when it is started. Both copies are
 //! rejected.
 //!
-//! A peer can detect a copy only if it has stored a stamp that is newer than the copy. So it misses a very recent copy,
-//! unless the original is still running and connected. It also misses any copy if it has never stored a stamp of the
-//! member.
+//! A peer can detect a copy only if it has stored a stamp that is newer than the copy. So the peer misses a very recent
+//! copy, unless the member with the original directory is still running and connected. A peer that has never stored a
+//! stamp of the member misses every copy.
 
 use serde::{Deserialize, Serialize};
 

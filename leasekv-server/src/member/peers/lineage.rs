@@ -40,8 +40,8 @@ pub(super) enum Relation {
 }
 
 impl Lineage {
-    /// Whether two members are known to be in the same cluster: they have the same random ID or, while that is
-    /// undecided, one recognizes the origin of the other's directory.
+    /// Whether two members are known to be in the same cluster: they have the same random cluster ID. If the cluster
+    /// IDs do not settle the question, it is enough that one member recognizes the origin of the other's directory.
     pub(super) fn proves_same_cluster(&self, own: Id, peer: Id, theirs: &Lineage) -> bool {
         match self.relation(own, peer, theirs) {
             Relation::SameCluster => true,
@@ -50,7 +50,8 @@ impl Lineage {
         }
     }
 
-    /// Compares the lineage of the member `own` with that of the member `peer`. Both get the same result.
+    /// Compares the lineage of the member `own` with that of the member `peer`. The result is the same whichever of the
+    /// two members compares.
     pub(super) fn relation(&self, own: Id, peer: Id, theirs: &Lineage) -> Relation {
         let ids = [self, theirs].map(|lineage| lineage.committed_id.or(lineage.logged_id));
         let have_ids = self.committed_id.is_some() && theirs.committed_id.is_some();
@@ -66,7 +67,8 @@ impl Lineage {
         }
     }
 
-    /// Whether `theirs` has the origin that this member knows for `peer`; `None` if either is unknown.
+    /// Whether the origin in `theirs` is the one that this member remembers for `peer`; `None` if either origin is
+    /// unknown.
     pub(super) fn recognizes(&self, peer: Id, theirs: &Lineage) -> Option<bool> {
         let (_, known) = self.peer_origins.iter().find(|(id, _)| *id == peer)?;
         Some(theirs.origin? == *known)

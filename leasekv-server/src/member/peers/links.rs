@@ -41,7 +41,7 @@ impl Peers {
         peer.is_some_and(|peer| peer.is_reachable() && peer.is_connected)
     }
 
-    /// Returns a voter that runs, but is connected with this member in only one direction.
+    /// Returns a voter that is running, but is connected with this member in only one direction.
     pub fn half_linked_voter(&self) -> Option<Id> {
         let mut voters = (self.peers.iter()).filter(|(id, _)| self.members.is_voter(**id));
         voters.find_map(|(id, peer)| (peer.is_reachable() != peer.is_connected).then_some(*id))

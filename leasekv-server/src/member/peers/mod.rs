@@ -1,11 +1,12 @@
 //! Tracks information about a member's peers that Raft itself does not keep.
 //!
-//! Each member opens a connection to every peer. It sends a [handshake](handshake::Handshake), and later
-//! [status updates](handshake::StatusUpdate). These share one connection, so they arrive in order. The peer sends back only an
-//! [answer](handshake::HandshakeResponse), which accepts or rejects the handshake.
+//! Each member opens a connection to every peer. It sends a [handshake](handshake::Handshake), and later [status
+//! updates](handshake::StatusUpdate). Both travel on that connection, so they arrive in order. The peer sends back only
+//! an [answer](handshake::HandshakeResponse), which accepts or rejects the handshake.
 //!
-//! This module must not use a socket, a clock or a disk. The caller transmits the messages, reports the end of a peer's last
-//! accepted connection with [`Peers::note_disconnected`], and stores the values that [`Peers::take_metadata_to_save`] returns.
+//! This module must not use a socket, a clock or a disk. The caller transmits the messages, reports the end of a peer's
+//! last accepted connection with [`Peers::note_disconnected`], and stores the values that
+//! [`Peers::take_metadata_to_save`] returns.
 //!
 //! Raft assumes that a member never loses its disk, and that all peers belong to the same cluster. If either is false,
 //! two groups of servers may serve different data: a split brain. Four rules guard against that:
@@ -15,7 +16,7 @@
 //!   member IDs ([`Peers::receive_handshake`]).
 //! - A member takes part in Raft only while no peer rejects it. At startup, it waits for the reachable peers to accept
 //!   it ([`Peers::takes_part`]).
-//! - If an incoming handshake shows that a second cluster is serving, one of the two stops: see
+//! - If an incoming handshake shows that a second cluster is serving, one of the two clusters stops serving: see
 //!   `guards`, `split_brain` and `former`.
 //!
 //! | module | contents |
@@ -25,7 +26,7 @@
 //! | [`history`] | detects that a directory was replaced by an older copy |
 //! | [`lineage`] | distinguishes the members of this cluster from strangers |
 //! | [`handshake`] | the messages between members |
-//! | `former` | the clusters that this member has left by a recovery |
+//! | `former` | the clusters that this member has left by `member recover` |
 //! | `problem` | the messages that explain why a member may not take part |
 //! | `split_brain` | decides when a member stops serving |
 //! | `peer` | what is known about one peer |

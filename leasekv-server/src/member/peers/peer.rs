@@ -20,9 +20,9 @@ pub(super) struct Peer {
     pub answer: Answer,
     pub directory: Directory,
     pub process: Process,
-    /// The peer's previous process, if it was still connected when the handshake of another process was accepted. That
-    /// handshake may have been a delayed one. So if the previous process sends another status update, it becomes
-    /// `process` again.
+    /// The peer's previous process, if it was still connected when the handshake of another process was accepted. The
+    /// accepted handshake may have been an old one that the network delayed. So if the previous process sends another
+    /// status update, it becomes `process` again.
     pub displaced: Option<Process>,
     /// Whether a connection from the peer is open, and its handshake was accepted.
     pub is_connected: bool,
@@ -81,9 +81,9 @@ pub enum LinkState {
 pub(super) struct Answer {
     /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     pub refusal: Option<Refusal>,
-    /// Whether the last answer had no lineage, because the peer runs release 0.1.0. The answer may then have come from
-    /// another cluster.
-    pub is_unproven: bool,
+    /// Whether the last answer had no lineage, because the peer runs release 0.1.0. Nothing then shows whether the
+    /// answer came from this cluster.
+    pub lacks_lineage: bool,
     /// Whether the last answer came from a member of another cluster.
     pub is_from_stranger: bool,
     /// Whether the peer has just rejected this member only because its handshake lacked the cluster's ID.
@@ -110,7 +110,7 @@ pub(super) struct Process {
     /// The version stamp in the handshake, which identifies the process by its startup.
     pub start: Option<VersionStamp>,
     pub address: Option<String>,
-    /// The highest log format version that it supports.
+    /// The highest log format version that the process supports.
     pub version: Option<u32>,
     /// Whether the handshake had a lineage, which shows that the peer runs release 0.2.0 or later.
     pub has_lineage: bool,

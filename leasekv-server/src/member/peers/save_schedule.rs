@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use leasekv::consensus::{Index, Time};
 
-/// The minimum interval between increments of the counter that grows with a member's disk writes. Peers detect a
-/// restored backup when this counter goes down, so they may miss a backup that lacks less than one interval of writes.
+/// The minimum interval between increments of the write counter. Peers detect a restored backup when this counter goes
+/// down, so they may miss a backup that lacks less than one interval of writes.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
 /// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
 /// saves start 500 ms apart. The pause ends early once the log has been synced ten times, because that shows that the
@@ -39,8 +39,8 @@ pub(super) struct SaveSchedule {
     next_count_at: Time,
     is_saving: bool,
     /// The start time of the save in progress, if it includes `count`. Only such a save is followed by a pause; see
-    /// [`COUNTING_SHARE`]. Saves of the peers' stamps are not, because a peer with a faster disk can cause them so
-    /// often that `count` would never be saved.
+    /// [`COUNTING_SHARE`]. No pause follows a save of only the peers' stamps. A peer with a faster disk can cause those
+    /// saves so often that the pauses would keep `count` from ever being saved.
     counting_since: Option<Time>,
     /// The end of the pause after the last save of `count`; see [`COUNTING_SHARE`].
     paused_until: Time,
@@ -74,8 +74,8 @@ impl SaveSchedule {
         }
     }
 
-    /// Schedules a save of the peers' version stamps and of the lineage, which includes the cluster ID, for `at`,
-    /// unless an earlier save is already scheduled.
+    /// Schedules a save for `at`, unless an earlier save is already scheduled. The save covers the peers' version
+    /// stamps and the [lineage](super::lineage): the cluster ID, and the IDs of the peers' directories.
     pub(super) fn schedule_stamps_and_lineage(&mut self, at: Time) {
         self.save_stamps_at = Some(self.save_stamps_at.map_or(at, |before| before.min(at)));
     }
@@ -118,6 +118,7 @@ impl SaveSchedule {
         }
     }
 
+    /// The earliest time at which the write counter may be incremented and saved again.
     fn count_due_at(&self) -> Time {
         if self.syncs < COUNTING_SHARE { self.next_count_at.max(self.paused_until) } else { self.next_count_at }
     }

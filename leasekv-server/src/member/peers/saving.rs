@@ -26,8 +26,8 @@ impl Peers {
         self.save_schedule.has_written |= !self.peers.is_empty();
     }
 
-    /// Records how far the log is synced. Frequent syncs show that the disk is fast, so the write counter may be saved
-    /// sooner.
+    /// Records how far the log is synced. After a slow save of the write counter, the next save is postponed. Frequent
+    /// syncs show that the disk is fast again, and end that pause early.
     pub(crate) fn note_durable_index(&mut self, index: Index) {
         self.save_schedule.note_durable_index(index);
     }

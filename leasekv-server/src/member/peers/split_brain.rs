@@ -20,9 +20,9 @@
 //!
 //! Detection takes time, and some cases are never detected. In each of these, both sides can grant the same lock:
 //!
-//! - A server with the directory of a single server gets `--members`, and no listed member answers within a second of
-//!   its start. It serves until it reaches a listed member that serves, or until a former peer connects to it. If two
-//!   such servers are both in use, at least one of them stops about ten seconds after they reach each other.
+//! - A former single server is restarted with `--members`, and no listed member answers within a second of its start.
+//!   It serves until it reaches a listed member that serves, or until a former peer connects to it. If two such servers
+//!   are both in use, at least one of them stops about ten seconds after they reach each other.
 //! - A server began alone and got peers later, but its options do not list those peers. It loses its directory, and so
 //!   bootstraps a new cluster. It serves until a former peer connects to it. That usually takes half a second, but up
 //!   to 10 s after a further restart. It serves again [`CALLER_TIMEOUT`] after the last such connection.
@@ -32,10 +32,10 @@
 //!   reach the recovered member, and then exit. The recovered cluster lacks the writes that they have acknowledged.
 //! - The `--members` list is outdated, because the cluster was recovered, shrunk or enlarged, and all listed servers
 //!   lose their directories. Or a majority of a cluster with `--peers` loses its directories. The emptied servers
-//!   bootstrap a second cluster, and both serve until an operator stops one. The server warns about such options
-//!   beforehand.
-//! - An old cluster returns after a restore elsewhere, or `member recover` is run on two survivors or with `--force`.
-//!   Both sides serve until an operator stops one.
+//!   bootstrap a second cluster, and both clusters serve until an operator stops one. The server warns about such
+//!   options beforehand.
+//! - An old cluster comes back after its backup was restored as a new cluster, or `member recover` is run on two
+//!   survivors or with `--force`. Both sides serve until an operator stops one.
 //! - All members start without their directories. No server can notice that. The only sign is that the metric
 //!   `leasekv_keys` drops.
 //! - A member starts unnoticed from an older copy of its directory, and forms a majority with members that lack the
@@ -56,10 +56,10 @@ pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The error with which a stopped server refuses commands on keys. The tools match this text.
 pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
-/// Part of the message of a [`Stop`]. A single server matches this text when it checks the other addresses in its
-/// `--members`: a server that has itself stopped is no reason to stop. The message of [`Stop::Rejected`] omits the text
-/// on purpose. A rejected member has a running peer, so the single server must still treat it as part of a second
-/// cluster.
+/// Part of the message of a [`Stop`]. A single server looks for this text in the answers from the other addresses in
+/// its `--members`. If the other server has already stopped serving, the single server need not stop. The message of
+/// [`Stop::Rejected`] omits the text on purpose. A rejected member has a running peer, so the single server must still
+/// treat it as part of a second cluster.
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
 /// The part of the message of [`Stop::ForgotPeer`] that the `status` tool matches.
 pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
@@ -87,7 +87,8 @@ pub(crate) struct Evidence {
 pub(crate) enum Standing {
     Serving,
     /// The cluster's only voter has just started. It holds requests for up to a second, until the other servers have
-    /// answered. It needs no quorum, so nothing else would keep it from serving outdated data in that time.
+    /// answered. A sole voter needs no other member for a quorum, so nothing else would keep it from serving outdated
+    /// data in that time.
     Starting,
     Stopped(Stop),
 }
@@ -95,7 +96,8 @@ pub(crate) enum Standing {
 /// Why a member has stopped serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// A peer rejects this directory as empty or outdated. This lasts until that peer accepts it, or is removed.
+    /// A peer rejects this member's directory as empty or outdated. This lasts until that peer accepts the directory,
+    /// or the peer is removed.
     Rejected { problem: Problem, is_sole_voter: bool },
     /// See [`Evidence::divergence`]. This lasts until the process exits.
     Diverged { leader: Id, index: Index },
@@ -115,10 +117,12 @@ pub(super) struct Situation {
     pub is_in_startup_wait: bool,
     /// Whether the member may take part in Raft. After a start, it first waits for its peers to answer its handshakes.
     pub takes_part: bool,
+    /// A peer's rejection of this member's handshake, if there is one.
     pub refused: Option<Problem>,
 }
 
 impl Evidence {
+    /// Decides from the evidence whether the member may serve.
     pub(super) fn standing(&self, now: Time, situation: Situation) -> Standing {
         let Evidence { awaits_listed, listed_member, divergence, forgotten_peer, unchecked: _ } = self;
         let Situation { was_always_alone, is_sole_voter, is_in_startup_wait, takes_part, refused } = situation;

@@ -75,7 +75,7 @@ pub struct Peers {
     pub(super) logged_id: Option<u64>,
     /// If set, the next status update asks the leader of this term to hand over its leadership.
     pub(super) failover_to_send: Option<u64>,
-    /// The latest term for which a peer has requested a failover.
+    /// The latest term whose leader a peer has asked to hand over its leadership.
     pub(super) failover_received: Option<u64>,
     pub(super) former_clusters: FormerClusters,
     pub(crate) evidence: split_brain::Evidence,
@@ -209,7 +209,8 @@ impl Peers {
         self.peers.contains_key(&id)
     }
 
-    /// Whether the peer has ever taken part in this cluster, which is so if this member has a version stamp of it.
+    /// Whether the peer is known to have taken part in this cluster: this member has a version stamp of the peer's
+    /// directory.
     pub(crate) fn has_met(&self, peer: Id) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.directory.stamp.is_some())
     }

@@ -1,9 +1,9 @@
 //! The reports between members: version stamps of their directories, the state of their disks, the log time, and
 //! requests for a failover.
 //!
-//! A member whose handshake a peer has rejected reports no stamp in its status updates, so its peers keep the stamp of
-//! its original directory. An operator who has restored an old copy by mistake can therefore put the right directory
-//! back.
+//! While a peer rejects this member's handshake, this member reports no stamp in its status updates. So all peers keep
+//! the stamp of the member's original directory. An operator who has restored an old copy by mistake can therefore put
+//! the right directory back.
 //!
 //! Terms:
 //!
@@ -40,7 +40,7 @@ impl Peers {
     /// Handles a status update from another member.
     pub fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
         self.peer(from).state = Some(update.state);
-        self.note_log(update.state.has_log);
+        self.note_peer_has_log(update.state.has_log);
         self.failover_received = self.failover_received.max(update.failover_term);
         // Before the first election, a peer has no vote or entry that it could lose, so its stamp is not recorded.
         let has_raft_state = self.log.term > 0 || self.status.has_log || update.state.has_log;
@@ -119,7 +119,8 @@ impl Peers {
         self.peers.values().filter_map(|peer| peer.time)
     }
 
-    /// The Unix times in milliseconds that peers without a log have reported, and when they arrived.
+    /// The wall-clock times that peers with an empty log have reported, in Unix milliseconds, and when each report
+    /// arrived.
     pub(crate) fn wall_clocks_of_empty(&self) -> impl Iterator<Item = (u64, Time)> {
         self.peers.values().filter_map(|peer| match peer.time? {
             (TimeReport::TimeOfDay { unix_ms }, at) if !peer.state?.has_log => Some((unix_ms, at)),

@@ -14,11 +14,13 @@ impl Peers {
         others.fold(self.offered_version, u32::min)
     }
 
+    /// Like [`version`](Self::version), as a [`LogVersion`].
     pub(crate) fn log_version(&self) -> LogVersion {
         LogVersion::new(self.version())
     }
 
-    /// Returns a member that is known not to support `version` of the log format.
+    /// Returns a member that is known not to support `version` of the log format. That includes a reachable peer that
+    /// has announced no version.
     pub(in crate::member) fn below_version(&self, version: LogVersion) -> Option<Id> {
         let version = version.number();
         let is_below = |peer: &Peer| peer.process.version.map_or(peer.is_reachable(), |supported| supported < version);

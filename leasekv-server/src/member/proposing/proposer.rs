@@ -1,15 +1,18 @@
 //! Decides when the leader creates a log entry, and fills it with the requests gathered since the last one.
 //!
-//! Each entry costs messages and a disk sync, so requests should share entries, but should not wait long for that. An
-//! entry is *in flight* from its creation until it is applied. With fewer than [`Options::max_in_flight`] entries in
-//! flight, a new one is created at once. Beyond that, requests accumulate until their entry is full, or is due by
-//! [`Agenda::next_entry_at`]. [`has_room_after`] sets the upper limit for entries in flight.
+//! Each entry costs messages and a disk sync, so requests should be batched into few entries, but batching should not
+//! delay them for long. An entry is *in flight* from its creation until it is applied. With fewer than
+//! [`Options::max_in_flight`] entries in flight, a new one is created at once. Beyond that, requests accumulate until
+//! their entry is full, or is due by [`Agenda::next_entry_at`]. [`has_room_after`] sets the upper limit for entries in
+//! flight.
 //!
-//! Most writes are logged as they are. Some first need a *trial*, in which the leader runs them, records their effects,
-//! and undoes them: expensive requests such as scripts, writes that may exceed a memory or disk limit, and writes that
-//! may wake a blocked pop. The log then gets the recorded writes, the *outcome*. A large outcome is split into *parts*,
-//! one per entry. A trial must see all earlier writes, so it either waits until the entries in flight are applied, or
-//! *redoes* them: it runs their writes before its own requests.
+//! Most writes are logged unchanged. Three kinds first need a *trial*: expensive requests such as scripts, writes that
+//! may exceed a memory or disk limit, and writes that may wake a blocked *pop* such as `BLPOP`. In a trial, the leader
+//! runs the requests, records their writes, and undoes them. The log then gets the recorded writes, the *outcome*. A
+//! large outcome is split into *parts*, one per entry.
+//!
+//! A trial must see all earlier writes. So it either waits until the entries in flight are applied, or *redoes* those
+//! entries: it runs their writes before its own requests.
 //!
 //! The leader also creates entries without requests: to renew its lease, to expire keys, and to log the current time.
 //!
@@ -46,7 +49,7 @@ const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 /// If the last entry's timestamp is at least this old when the entry is sent, another entry follows it. The receiver
 /// would otherwise take the old timestamp for the current time.
 const OLD_ENTRY_MS: u64 = 200;
-/// How many small entries may be in flight in place of a full one.
+/// If the entries in flight are small, the limit on their number is multiplied by this. See [`has_room_after`].
 const SMALL_PER_FULL: usize = 4;
 /// After a trial that took the time `t`, no trial may redo entries for `PAUSE_PER_TRIAL_TIME * t`. So a busy leader
 /// spends only a part of its time on redoing entries, and rarely runs a slow command twice.
@@ -65,11 +68,11 @@ pub(crate) struct Agenda {
     /// Whether reads may run now, without an entry: all committed entries are applied, and the turn has time left.
     pub may_read: bool,
     /// Whether a trial may run. A trial produces replies, so none runs while too many bytes of replies are unsent.
-    pub may_try: bool,
+    pub may_run_trial: bool,
     /// Whether this member has blocked pops, such as `BLPOP`, and may [serve](super::serving) them.
-    pub may_serve: bool,
-    /// The time from which a new entry may be created although `max_in_flight` entries are in flight. It spreads
-    /// entries evenly over a slow commit. `None` if only a full entry may exceed that limit.
+    pub may_run_pops: bool,
+    /// The time from which a new entry may be created although `max_in_flight` entries are in flight. If commits are
+    /// slow, this makes the leader create entries at even intervals. `None` if only a full entry may exceed that limit.
     pub next_entry_at: Option<Time>,
     /// The earliest time at which a trial may redo the entries in flight; `None` if it must wait until they are
     /// applied.
@@ -80,17 +83,17 @@ impl Agenda {
     /// Whether this member may create an entry now. A leader that may have lost its quorum or is handing over may only
     /// log the time for its successor. No entry may come between the parts of an outcome.
     fn may_propose(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
-        let may_lead_on = match core.leadership {
-            Leadership::Leading(_) => self.upgrade != Upgrade::Awaited,
+        let may_append_as_leader = match core.leadership {
+            Leadership::Leading(_) => self.upgrade != Upgrade::NeedsQuorum,
             Leadership::Doubting(_) => self.must_inform_successor,
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
-        may_lead_on && requests.unfinished().is_none() && self.may_close_entry(core, requests, inbox)
+        may_append_as_leader && requests.unfinished().is_none() && self.may_stop_batching(core, requests, inbox)
     }
 
     /// Whether the next entry may be created now, instead of gathering more requests. The answer is yes if few entries
     /// are in flight. Otherwise the entry must be due or full, and [`has_room_after`] must allow it.
-    fn may_close_entry(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
+    fn may_stop_batching(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let in_flight = requests.proposed().len();
         let is_full =
             requests.gathered().front().map_or(0, Proposal::bytes) + inbox.bytes() >= core.options.entry_bytes;
@@ -98,13 +101,14 @@ impl Agenda {
         in_flight < core.options.max_in_flight || (is_due || is_full) && has_room_after(in_flight, core, requests)
     }
 
-    fn may_try_now(self, core: &Core) -> bool {
+    /// Whether a trial may run now: no entry is in flight, or the trial may redo the entries in flight.
+    fn may_run_trial_now(self, core: &Core) -> bool {
         let may_redo = || self.redo_at.is_some_and(|at| at <= core.now()) && can_redo_unapplied(core);
-        self.may_try && (core.has_applied_all() || may_redo())
+        self.may_run_trial && (core.has_applied_all() || may_redo())
     }
 
-    /// Whether an idle leader has a reason to append an entry. One reason is an outcome that an earlier leader has left
-    /// unfinished: the members keep its parts in memory until another entry follows.
+    /// Whether an idle leader has a reason to append an entry. One reason is that an earlier leader has logged only
+    /// some parts of an outcome. The members keep those parts in memory until another entry follows.
     fn needs_empty_entry(self, core: &Core) -> bool {
         self.must_renew || self.must_inform_successor || must_log_time(core) || core.keyspace().has_parts()
     }
@@ -116,7 +120,8 @@ impl Agenda {
         (matches!(self.upgrade, Upgrade::Due(_)) || has_leftovers) && self.may_propose(core, requests, inbox)
     }
 
-    /// The next future time at which the queued requests may get their entry, if there is one.
+    /// When the leader must wake up to create an entry for the queued requests. `None` if no request is queued, or no
+    /// timer holds back the entry.
     pub(crate) fn next_entry_wakeup(self, core: &Core, requests: &Requests, inbox: &Inbox) -> Option<Time> {
         let next = [self.next_entry_at, self.redo_at].into_iter().flatten().filter(|at| *at > core.now()).min();
         next.filter(|_| core.is_leading() && has_queued(requests, inbox))
@@ -129,7 +134,7 @@ impl Agenda {
         // the current time, so no wakeup is needed.
         let is_idle = !requests.has_proposed() && !has_queued(requests, inbox);
         let at_ms =
-            next_timestamp_ms(core).filter(|_| core.is_leading() && self.upgrade != Upgrade::Awaited && is_idle)?;
+            next_timestamp_ms(core).filter(|_| core.is_leading() && self.upgrade != Upgrade::NeedsQuorum && is_idle)?;
         Some(core.now() + Duration::from_millis(at_ms.saturating_sub(core.log_ms())))
     }
 }
@@ -144,7 +149,7 @@ pub(crate) enum Step {
     /// Serve the queued requests without an entry. They are all reads.
     Read,
     /// Do nothing more in this turn.
-    Rest,
+    Idle,
 }
 
 #[derive(Debug, Default)]
@@ -164,7 +169,8 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Returns whether the checkpoint can be logged.
+    /// Asks for the checkpoint `id` to be logged with the next entry. Returns `false` unless this member leads, and the
+    /// log version has checkpoints.
     pub(crate) fn request_checkpoint(&mut self, id: u64, core: &Core) -> bool {
         let can_log = core.is_leading() && core.log_time.version().has_checkpoints();
         self.checkpoint_wanted = can_log.then_some(id);
@@ -180,6 +186,7 @@ impl Proposer {
         self.may_send_old_entries = true;
     }
 
+    /// Decides what the leader does next. The caller carries out the step, and asks again.
     pub(crate) fn next_step(
         &self,
         agenda: Agenda,
@@ -194,7 +201,7 @@ impl Proposer {
             return Step::AppendPart;
         }
         if !agenda.may_propose(core, requests, inbox) {
-            return Step::Rest;
+            return Step::Idle;
         }
         let has_work =
             |proposal: &Proposal| !proposal.writes.is_empty() || space.needs_trial(proposal.load(), core, requests);
@@ -208,7 +215,7 @@ impl Proposer {
             Step::Append
         } else if requests.has_proposed() {
             // The reads may have to follow writes of their connections that are still in flight.
-            Step::Rest
+            Step::Idle
         } else if has_reads && !agenda.may_read {
             Step::Append
         } else if has_reads {
@@ -216,7 +223,7 @@ impl Proposer {
         } else if agenda.needs_empty_entry(core) {
             Step::Append
         } else {
-            Step::Rest
+            Step::Idle
         }
     }
 
@@ -236,12 +243,14 @@ impl Proposer {
         let own_bytes = requests.gathered().front().map_or(0, Proposal::bytes);
         let (version, (has_own, parcels, forwarded)) = match agenda.upgrade {
             Upgrade::Due(version) => (version, (false, 0, Load::default())),
-            Upgrade::None | Upgrade::Awaited => (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes)),
+            Upgrade::None | Upgrade::NeedsQuorum => {
+                (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes))
+            }
         };
         let mut proposal = if has_own { requests.next_proposal() } else { Proposal::default() };
         let serves = || {
             let mut all = std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
-            agenda.may_serve && all.any(|writes| may_serve_pops(writes, &clients.blocked, core.keyspace()))
+            agenda.may_run_pops && all.any(|writes| may_serve_pops(writes, &clients.blocked, core.keyspace()))
         };
         let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !serves() {
             Requests::refuse_too_new_writes(&mut proposal, core.log_time.version());
@@ -250,14 +259,14 @@ impl Proposer {
             inbox.pack(parcels, &mut proposal.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([core.log_time.stamp(now, version, checkpoint, &proposal.writes)])
-        } else if agenda.may_try_now(core) {
+        } else if agenda.may_run_trial_now(core) {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
             let entries = try_proposal(
                 &mut proposal,
                 parcels,
                 &first,
-                agenda.may_serve,
+                agenda.may_run_pops,
                 core,
                 Sources { clients, requests, inbox },
                 space,
@@ -278,10 +287,10 @@ impl Proposer {
     }
 
     /// Appends an entry with the current time if entries with old timestamps are being sent. `last` is the last log
-    /// index before this turn's steps.
+    /// index before this turn created any entries.
     pub(crate) fn end_turn(&mut self, last: Index, core: &mut Core, requests: &mut Requests) {
         let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.last_index() > last;
-        if is_sending && must_follow_old_entries(core, requests) {
+        if is_sending && needs_fresh_timestamp(core, requests) {
             let batch = core.log_time.stamp(core.now(), LogVersion::FIRST, None, &[]);
             let id = core.propose(batch);
             requests.note_proposed(id, VecDeque::new(), Proposal::default());
@@ -290,7 +299,7 @@ impl Proposer {
     }
 }
 
-/// Whether another entry may be created, counting only the first `count` entries in flight.
+/// Whether the limits on entries in flight allow another entry after the first `count` of them.
 ///
 /// Up to `max_full_in_flight` entries of any size may be in flight. Up to [`SMALL_PER_FULL`] times as many are allowed
 /// while their total size is below that of `max_full_in_flight - 1` full entries, which leaves room for a full one.
@@ -310,14 +319,14 @@ pub(crate) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
 }
 
 /// Whether the leader must append an entry with the current time, because its last entry has an old timestamp and some
-/// peer has yet to acknowledge it. That happens when entries have waited for a connection, for a trial, or for earlier
-/// parts.
+/// peer has yet to acknowledge it. A timestamp gets old when its entry waits for a connection, for a slow trial, or for
+/// earlier parts of an outcome.
 ///
 /// A peer cannot tell how old an entry is, so it takes the old timestamp for the current time. That has two effects. If
 /// the peer is elected, keys expire late. If the peer's machine was paused, the peer underestimates the pause, and may
 /// run requests whose clients have long given up. So the entry is appended even if this leader may have lost its
 /// quorum.
-fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
+fn needs_fresh_timestamp(core: &Core, requests: &Requests) -> bool {
     let log = core.consensus.log();
     let may_append = core.leadership.term().is_some()
         && requests.unfinished().is_none()
@@ -327,8 +336,8 @@ fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
         && core.consensus.match_indices().any(|(_, matched)| matched < log.last_index())
 }
 
-/// Whether the leader must append an entry just to log the current time, which members need for expiring keys. It
-/// must do so if:
+/// Whether the leader must append an entry just to log the current time, which members need for expiring keys. It must
+/// do so if:
 ///
 /// - Keys are due to expire.
 /// - Some keys have a TTL, and a peer may have restarted. That peer needs a new entry to learn the leader's time.
@@ -347,13 +356,13 @@ fn must_log_time(core: &Core) -> bool {
 fn next_timestamp_ms(core: &Core) -> Option<u64> {
     let keyspace = core.keyspace();
     let next_end_ms = keyspace.next_expiry_ms()?;
-    // Expired keys remain after the last entry, because one entry removes only a limited number.
+    // One entry removes only a limited number of expired keys. If some remain, the next entry is due at once.
     if next_end_ms <= keyspace.time_ms() {
         return Some(next_end_ms);
     }
     let after = |interval_ms| keyspace.time_ms().saturating_add(interval_ms);
     let due_ms = next_end_ms.max(after(EXPIRY_INTERVAL_MS));
-    match core.log_time.has_uninformed_peer(&core.consensus) {
+    match core.log_time.has_peer_without_time(&core.consensus) {
         true => Some(due_ms.min(after(TIMESTAMP_INTERVAL_MS))),
         false => Some(due_ms),
     }

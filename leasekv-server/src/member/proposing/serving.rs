@@ -17,8 +17,8 @@
 //! pop as a new request, which goes into a later entry. For such clients, the leader only adds marks that show where
 //! requests end. Each member can then answer its own blocked `XREAD`s between two requests.
 //!
-//! A trial serves pops up to 16 MiB of replies, 1 MiB of log or 50 ms of work. The remaining pops are woken once the
-//! entry is applied, and run in later entries.
+//! A trial stops serving pops once they have reached 16 MiB of replies, 1 MiB of log or 50 ms of work. The remaining
+//! pops are woken once the entry is applied, and run in later entries.
 //!
 //! If a forwarded pop runs in a trial, its reply is stored in the log, and counts towards the entry's limit of 1 MiB.
 //! Each entry needs a disk sync. So forwarded pops with long replies, as `XREADGROUP` often has, cost one sync for each
@@ -43,10 +43,12 @@ pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspa
     any_write(writes, |spec, args| keyspace.may_fill(spec, args, |key| blocked.has_pop_at(key)))
 }
 
-/// Runs the blocked pops that the trial's last request has made ready, and those that they make ready in turn.
+/// Runs the blocked pops that the trial's last request has made ready, and then any pops that those pops make ready, as
+/// `BLMOVE` can.
 ///
 /// Stops at an entry's limits of bytes and time. The other pops stay queued, and are woken once the entry is applied.
-/// The request's own size and duration do not count, so a large push or a slow script is still followed by its pop.
+/// The size and duration of the request that woke the pops do not count, so a large push or a slow script is still
+/// followed by its pop.
 ///
 /// `options.max_gathered_bytes` limits the replies that are held until the entry commits. A pop that client tracking or
 /// `MONITOR` must see is added to `observed_requests`.

@@ -1,9 +1,10 @@
 //! Decides whether writes have room in memory and on the disks.
 //!
 //! The exact growth that a write causes is known only after it has run. So the leader first checks an estimate, which
-//! includes the entries that are not applied yet. If that clearly fits, the write is logged as it is. Otherwise the
-//! write gets a [*trial*](crate::redis::keyspace::trial): the leader runs it before logging it, measures the growth,
-//! and refuses the write if necessary. Old log versions have no trials, and refuse writes by the estimate alone.
+//! includes the entries that are not applied yet. If the estimate clearly fits, the write is logged unchanged.
+//! Otherwise the write gets a [*trial*](crate::redis::keyspace::trial): the leader runs it before logging it, measures
+//! the growth, and refuses the write if necessary. Old log versions have no trials, and refuse writes by the estimate
+//! alone.
 
 use crate::member::clients::{Load, Requests};
 use crate::member::log::Core;
@@ -16,7 +17,7 @@ use crate::redis::{DiskRoom, Error, Keyspace, Kind, Spec};
 pub(crate) struct Space {
     /// Whether writes must be refused because too many members are low on disk space.
     pub lacks_disk: bool,
-    /// The disk space that requests may use, and the keyspace's size when that was measured.
+    /// The disk space that requests may use, and the keyspace's size at the time of that measurement.
     measured_room: (DiskRoom, usize),
 }
 
@@ -58,7 +59,8 @@ impl Space {
         (self.lacks_disk && spec.op != Op::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
     }
 
-    /// The leader's error for a request that may find no room, if the log's version has no trials.
+    /// For log versions without trials: returns an error if, by the estimate, the request may not fit into memory or
+    /// onto the disks. Only the leader calls this.
     pub(crate) fn refusal_without_trials(
         &self,
         spec: &Spec,

@@ -16,8 +16,8 @@ const USUAL: Agenda = Agenda {
     must_inform_successor: false,
     must_renew: false,
     may_read: true,
-    may_try: true,
-    may_serve: false,
+    may_run_trial: true,
+    may_run_pops: false,
     next_entry_at: None,
     redo_at: None,
 };
@@ -89,7 +89,7 @@ fn a_trial_runs_on_top_of_up_to_64_kib_in_flight_that_can_be_undone() {
 
 #[test]
 fn no_trial_begins_while_long_replies_wait() {
-    assert!(!propose(&mut upgraded_cluster(3), Agenda { may_try: false, ..USUAL }, SCRIPT));
+    assert!(!propose(&mut upgraded_cluster(3), Agenda { may_run_trial: false, ..USUAL }, SCRIPT));
 }
 
 #[test]

@@ -57,21 +57,21 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
 /// of all others. The replies of the requests that have run are stored in `proposal` until the outcome is applied.
 ///
 /// - `first`: an entry without requests, which provides the timestamp and the metadata records for the outcome.
-/// - `may_serve`: whether each request is followed by the blocked pops, such as `BLPOP`, that it makes ready.
+/// - `may_run_pops`: whether each request is followed by the blocked pops, such as `BLPOP`, that it makes ready.
 ///
 /// All earlier entries must be applied, unless [`can_redo_unapplied`] holds.
 pub(super) fn try_proposal(
     proposal: &mut Proposal,
     parcels: usize,
     first: &Batch,
-    may_serve: bool,
+    may_run_pops: bool,
     core: &mut Core,
     Sources { clients, requests, inbox }: Sources<'_>,
     space: &Space,
 ) -> VecDeque<Batch> {
     let (term, now, options) = (core.consensus.term(), core.now(), &core.options);
     let mut serve = |trial: &mut Trial<'_>, observed: &mut Vec<Tried>| {
-        if may_serve {
+        if may_run_pops {
             serve_pops(trial, clients, observed, options, term, now);
         }
     };
@@ -116,8 +116,8 @@ pub(super) fn try_proposal(
                     true
                 });
             }
-            // The request has added to a stream. Mark its end in the outcome, so that members can answer blocked
-            // `XREAD`s at this point.
+            // If the request has added to a stream, mark the end of the request in the outcome, so that members can
+            // answer blocked `XREAD`s at this point.
             if trial.take_has_added_entries() {
                 trial.mark(PositionMark::Boundary.mark());
             }
@@ -136,7 +136,7 @@ pub(super) fn try_proposal(
         inbox.try_parcels(parcels, trial, options.entry_bytes, own_work, work, |trial| {
             serve(trial, &mut tried.observed)
         });
-        // The growth counts against both the disk and the memory.
+        // One number stands for the growth both on disk and in memory, so take the larger of the two.
         let after = trial.keyspace();
         growth = after.key_bytes().saturating_sub(key_bytes).max(after.used_memory().saturating_sub(memory));
         #[cfg(test)]
