@@ -64,7 +64,7 @@ impl Member {
             // If a voter other than `to` is elected, the operator's command repeats its request to that voter.
             self.succession.hand_over_despite_backlog(to, &mut self.core);
             self.update_leadership();
-            return Err(GoalError::Waiting("the leader is still committing a backlog of writes".to_owned()));
+            return Err(GoalError::Waiting("the leader has a backlog of writes to commit".to_owned()));
         }
         self.succession.check_transfer(&self.core)?;
         if to == self.id() {
@@ -72,7 +72,7 @@ impl Member {
         }
         self.configurator.check_successor(to, peers, &self.core, &mut self.proposer)?;
         self.begin_transfer(Some(to));
-        Err(GoalError::Waiting(format!("the leader is handing over to member {to}")))
+        Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
     }
 
     /// The number of commits of a second or more that this member has measured as the leader, for the metrics.

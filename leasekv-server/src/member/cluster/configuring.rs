@@ -54,10 +54,10 @@ impl Configurator {
     ) -> Result<Id, GoalError> {
         let waiting = |reason: &str| Err(GoalError::Waiting(reason.to_owned()));
         if !core.consensus.is_leader() || succession.is_resigning() {
-            return waiting("no leader is ready yet");
+            return waiting("a leader has to be elected");
         }
         if !core.consensus.may_configure() {
-            return waiting("the current configuration, or the leader's first entry, is not committed yet");
+            return waiting("a majority has to store the last change");
         }
         let Some(present) = core.consensus.log().configuration() else {
             if let Some(old) =
@@ -90,7 +90,7 @@ impl Configurator {
             }
             Ok(Step::Configure(next)) => {
                 core.consensus.propose_configuration(next);
-                waiting("the new configuration is not committed yet")
+                waiting("a majority has to store the last change")
             }
             Err(unreached) => {
                 self.begin_probing(core, proposer);
@@ -116,7 +116,7 @@ impl Configurator {
         if self.health(id, peers, core) == Health::Lost {
             propose(&change, core);
         }
-        Err(GoalError::Waiting(format!("the cluster has a different address for member {id}")))
+        Err(GoalError::Waiting(format!("member {id} has another address")))
     }
 
     /// Chooses a voter to take over from this leader. Prefers one whose log is up to date.
@@ -124,7 +124,7 @@ impl Configurator {
         let voters = core.consensus.members().other_voters();
         let with_health = |health| voters.iter().copied().find(|id| self.health(*id, peers, core) == health);
         let chosen = with_health(Health::Current).or(with_health(Health::Behind));
-        chosen.ok_or_else(|| GoalError::Refused("no other voter responds".to_owned()))
+        chosen.ok_or_else(|| GoalError::Refused("no other member with a vote responds".to_owned()))
     }
 
     /// Checks that the member `id` could take over from this leader now.

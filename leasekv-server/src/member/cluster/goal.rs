@@ -94,7 +94,7 @@ impl Goal {
             return Ok(Goal::Add(id));
         };
         if learner.address != address {
-            return Err(GoalError::Waiting(format!("the cluster has a different address for member {id}")));
+            return Err(GoalError::Waiting(format!("member {id} has another address")));
         }
         match committed.seats.iter().find(|(other, member)| **other != id && member.address == address) {
             None => Ok(Goal::Add(id)),
@@ -123,7 +123,7 @@ impl Goal {
             return Ok(Step::Configure(next));
         }
         if members.is_quorum(|id| health(id) != Health::Lost) {
-            return Err(GoalError::Waiting("too few of the future voters have caught up with the leader".to_owned()));
+            return Err(GoalError::Waiting("a majority has to store the latest writes".to_owned()));
         }
         let lost = next.voters().filter(|id| health(*id) == Health::Lost);
         let lost: Vec<String> = lost.map(|id| id.to_string()).collect();
@@ -193,7 +193,7 @@ impl Goal {
                 Err(GoalError::Refused(format!("there is no member {old}")))
             }
             Goal::Replace { new, .. } if committed.seats.get(&new).is_some_and(|member| member.ticket.is_none()) => {
-                Err(GoalError::Refused(format!("member {new} is not new: it is one of the cluster's initial members")))
+                Err(GoalError::Refused(format!("member {new} is not new: it is one of the cluster's first members")))
             }
             Goal::Replace { old, new } if is_voter(committed, new) && !is_half_replaced(committed, old, new) => {
                 Err(GoalError::Refused(format!(

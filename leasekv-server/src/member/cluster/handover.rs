@@ -227,7 +227,7 @@ impl Succession {
         if consensus.members().is_sole_voter() {
             Err(GoalError::Refused(format!("member {} is the only one with a vote, so no other can lead", core.id())))
         } else if !consensus.is_leader() || !consensus.is_up_to_date() || self.is_resigning() {
-            Err(GoalError::Waiting("no leader is ready yet".to_owned()))
+            Err(GoalError::Waiting("a leader has to be elected".to_owned()))
         } else if consensus.doubts_quorum() {
             Err(GoalError::Waiting("a leader with a majority is needed".to_owned()))
         } else {
