@@ -35,7 +35,7 @@ use leasekv::consensus::Time;
 use leasekv::id::Id;
 
 /// How a request is routed.
-enum Way {
+enum Route {
     /// Discard the request, because its connection has been closed.
     Drop,
     /// Queue the request behind the paused reads of its connection. A read is *paused* until the client has received
@@ -145,24 +145,24 @@ impl Member {
 
     /// Routes a request as [`decide`](Self::decide) chooses.
     fn dispatch(&mut self, request: Submitted, args: &[&[u8]], is_new: bool) {
-        let way = self.decide(&request, args, is_new);
+        let route = self.decide(&request, args, is_new);
         let Member { core, clients, requests, .. } = self;
-        match way {
-            Way::Drop => {}
-            Way::Pause => clients.paused.push(request, args),
-            Way::Read | Way::ReadStale => self.read(&request, args),
-            Way::RefuseStale => clients.refuse(&request, &Error::LOADING),
-            Way::Forward => self.forwarding.origin.add(request, args, core.keyspace(), clients),
-            Way::AwaitRound => requests.await_round(request, args, clients),
-            Way::JoinEntry { needs_later_time } => {
+        match route {
+            Route::Drop => {}
+            Route::Pause => clients.paused.push(request, args),
+            Route::Read | Route::ReadStale => self.read(&request, args),
+            Route::RefuseStale => clients.refuse(&request, &Error::LOADING),
+            Route::Forward => self.forwarding.origin.add(request, args, core.keyspace(), clients),
+            Route::AwaitRound => requests.await_round(request, args, clients),
+            Route::JoinEntry { needs_later_time } => {
                 self.proposer.needs_entry |= needs_later_time;
                 requests.gather(request, args, core.options.entry_bytes, clients);
             }
-            Way::Redirect(leader) => {
+            Route::Redirect(leader) => {
                 let moved = self.moved(leader, request.spec, args);
                 self.clients.redirect(&request, &moved);
             }
-            Way::Hold => {
+            Route::Hold => {
                 requests.hold(request, args, &core.options, clients);
                 core.hurry_election();
             }
@@ -178,13 +178,13 @@ impl Member {
     /// 4. its result does not depend on the time since the last entry, as it would if a key had expired since then.
     ///
     /// Otherwise it waits, or goes to the leader. Only a `READONLY` connection may read a follower's older data.
-    fn decide(&self, request: &Submitted, args: &[&[u8]], is_new: bool) -> Way {
+    fn decide(&self, request: &Submitted, args: &[&[u8]], is_new: bool) -> Route {
         // Closing the connection has dropped its earlier requests, so no later one may run.
         if self.clients.replies.is_closed(request.connection) {
-            return Way::Drop;
+            return Route::Drop;
         }
         if self.clients.paused.has(request.connection) {
-            return Way::Pause;
+            return Route::Pause;
         }
         let core = &self.core;
         let (path, is_next_read) = self.clients.path(request, core.version());
@@ -192,31 +192,31 @@ impl Member {
         // needs a log entry even then, because the log carries changes of the script cache to the other members.
         let is_logged = request.spec.op == Op::Script && core.has_trials();
         let as_leader = if !is_next_read || is_logged || request.follows_consumer_creation() {
-            Way::JoinEntry { needs_later_time: false }
+            Route::JoinEntry { needs_later_time: false }
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
             // A new read also waits until this turn has applied the committed entries. If the turn cannot apply them
             // all, the read then joins the next entry.
-            Way::AwaitRound
+            Route::AwaitRound
         } else if !self.reads.may_run(core) {
-            Way::JoinEntry { needs_later_time: false }
+            Route::JoinEntry { needs_later_time: false }
         } else if core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
-            Way::JoinEntry { needs_later_time: true }
+            Route::JoinEntry { needs_later_time: true }
         } else {
-            return Way::Read;
+            return Route::Read;
         };
         if path == RequestPath::Forwarded {
-            return Way::Forward;
+            return Route::Forward;
         }
         if self.requests.is_behind_unconfirmed(request) {
-            return Way::AwaitRound;
+            return Route::AwaitRound;
         }
         match core.leadership {
             Leadership::Leading(_) => as_leader,
             Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
-                if self.is_readable(core.now()) { Way::ReadStale } else { Way::RefuseStale }
+                if self.is_readable(core.now()) { Route::ReadStale } else { Route::RefuseStale }
             }
-            Leadership::Following(leader) => Way::Redirect(leader),
-            Leadership::Doubting(_) | Leadership::Leaderless => Way::Hold,
+            Leadership::Following(leader) => Route::Redirect(leader),
+            Leadership::Doubting(_) | Leadership::Leaderless => Route::Hold,
         }
     }
 

@@ -82,7 +82,7 @@ impl Member {
         // If a long read used up the last turn's time budget, the driver has read no client requests since. A follower
         // then applies nothing in this turn. The reason is that an `XREAD` with `$` may be waiting in a socket, and
         // would miss the stream entries that are applied before the driver reads the request.
-        if self.core.consensus.is_leader() || !self.forwarding.has_filled_last_turn() {
+        if self.core.consensus.is_leader() || !self.forwarding.has_read_used_up_last_turn() {
             self.apply_committed(clock);
         }
         let has_applied = self.core.applied() != before;
@@ -200,7 +200,7 @@ impl Member {
         let is_late = |tried_at| progress.timeout_at(tried_at, SERVED_TIMEOUT) <= consensus.now();
         // `served` has the pops that got their element in a trial. If the entry with that outcome does not commit in
         // time, their connections are closed.
-        if self.clients.served.first_tried().is_some_and(is_late) {
+        if self.clients.served.oldest_trial_time().is_some_and(is_late) {
             self.clients.close_served(|request| is_late(request.arrived_at));
         }
         self.requests.handle_timeouts(consensus.now(), options, progress, &mut self.clients);
@@ -219,7 +219,7 @@ impl Member {
                 core, clients, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, ..
             } = self;
             // Entries for slow and for quick requests alternate. `is_slow` means that the slow requests are next.
-            let is_slow = inbox.is_slow_turn(!requests.gathered().is_empty());
+            let is_slow = inbox.is_next_entry_slow(!requests.gathered().is_empty());
             agenda.may_run_trial &= !(has_applied && is_slow);
             // A trial can start before the earlier entries are applied, by *redoing* them: it runs their writes before
             // its own requests. Forbid that in two cases. First, the trial is known to be slow, and would delay the
@@ -308,7 +308,7 @@ impl Member {
             requests.next_timeout(&core.options, &core.progress),
             core.progress.deadline(),
             blocked.next_timeout(),
-            served.first_tried().map(|at| core.progress.timeout_at(at, SERVED_TIMEOUT)),
+            served.oldest_trial_time().map(|at| core.progress.timeout_at(at, SERVED_TIMEOUT)),
             agenda.next_entry_wakeup(core, requests, inbox),
             agenda.next_expiry_wakeup(core, requests, inbox),
             self.forwarding.deadline(core, &self.clients),

@@ -115,7 +115,7 @@ impl Member {
 
     /// Whether a new read could run at once: the leadership is confirmed, all committed entries are applied, and this
     /// iteration of the event loop has time left.
-    pub(crate) fn reads_at_once(&self) -> bool {
+    pub(crate) fn can_read_now(&self) -> bool {
         is_confirmed(self.core.now(), &self.core) && self.reads.may_run(&self.core)
     }
 

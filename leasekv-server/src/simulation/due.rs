@@ -98,7 +98,7 @@ fn miscount(Shared { connections, node, .. }: &Shared) -> Option<&'static str> {
         |id: &u16| connections.iter().any(|it| matches!(it.remote, Remote::Member(from) if from.0 == *id));
     first_broken([
         (!channels.elsewhere.keys().all(is_connected), "subscribers at other members"),
-        (connections.clients != clients().filter(|it| it.is_counted).count(), "clients"),
+        (connections.clients != clients().filter(|it| it.has_client_slot).count(), "clients"),
         (connections.count() != connections.iter().count(), "connections"),
         (connections.buffer_usage.bytes() != buffered, "buffered bytes"),
         (stats.blocked > connections.iter().filter(|it| it.is_blocking()).count(), "blocked clients"),

@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use super::replies::Replies;
 use super::request::Submitted;
-use super::tracking::Tried;
+use super::tracking::TriedRequest;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::{Args, Spec, pack, unpack};
@@ -86,7 +86,7 @@ pub(crate) struct TriedReplies {
     /// `replies`.
     pub blocking: Vec<(Submitted, BlockingRequest, Vec<u8>)>,
     /// The requests that matter to `CLIENT TRACKING` or `MONITOR`.
-    pub observed: Vec<Tried>,
+    pub observed: Vec<TriedRequest>,
 }
 
 impl Proposal {

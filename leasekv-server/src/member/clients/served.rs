@@ -72,7 +72,7 @@ impl Served {
     }
 
     /// The time of the oldest pop's trial.
-    pub(crate) fn first_tried(&self) -> Option<Time> {
+    pub(crate) fn oldest_trial_time(&self) -> Option<Time> {
         self.pops.front().map(|(pop, ..)| pop.request.arrived_at)
     }
 
@@ -159,7 +159,7 @@ mod tests {
             clients.into_iter().for_each(|client| add(&mut served, client, "blpop jobs 0"));
             served.note_logged(id(2, index));
         }
-        assert_eq!(served.first_tried(), Some(Time::from_epoch(Duration::from_secs(1))));
+        assert_eq!(served.oldest_trial_time(), Some(Time::from_epoch(Duration::from_secs(1))));
         assert_eq!(served.give_up(|it| it.connection == ConnectionId(4)), [ConnectionId(4)]);
         let settled = std::iter::from_fn(|| served.take_settled(id(2, 5)));
         assert_eq!(Vec::from_iter(settled.map(|(pop, it)| (pop.request.connection.0, it))), [(1, true), (2, true)]);

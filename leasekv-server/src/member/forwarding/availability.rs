@@ -26,7 +26,7 @@
 
 use std::time::Duration;
 
-use crate::member::log::LONGEST_STEP;
+use crate::member::log::MAX_TURN_GAP;
 use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
@@ -98,7 +98,7 @@ impl PortState {
     pub(super) fn update(&mut self, now: Time, situation: Situation) -> Option<Closing> {
         // Limit the time that one turn adds to the timers. If this process was paused or busy, that time says nothing
         // about the leader.
-        let elapsed = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
+        let elapsed = now.since(std::mem::replace(&mut self.last_turn, now)).min(MAX_TURN_GAP);
         let waited = self.version_awaited_for.filter(|_| self.availability == Availability::Starting);
         self.version_awaited_for =
             waited.map(|time| if situation.cannot_forward { time + elapsed } else { Duration::ZERO });

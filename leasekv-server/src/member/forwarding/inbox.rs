@@ -192,7 +192,7 @@ impl Inbox {
 
     /// Whether the next entry is reserved for slow requests. If both slow and quick requests are waiting, the two
     /// classes alternate. `has_direct` means that direct requests are waiting.
-    pub(crate) fn is_slow_turn(&self, has_direct: bool) -> bool {
+    pub(crate) fn is_next_entry_slow(&self, has_direct: bool) -> bool {
         let is_waiting =
             |is_slow| self.queues_of(is_slow).next().is_some() || has_direct && self.is_direct_slow == is_slow;
         is_waiting(true) && !(self.last_entry_was_slow && is_waiting(false))
@@ -209,7 +209,7 @@ impl Inbox {
     /// it takes, and the total size and cost of those parcels. If there is no room for both direct requests and
     /// parcels, they alternate.
     pub(crate) fn plan(&self, direct_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
-        let is_slow = self.is_slow_turn(direct_bytes > 0);
+        let is_slow = self.is_next_entry_slow(direct_bytes > 0);
         let mut parcels = self.queues_of(is_slow).flat_map(|queue| &queue.parcels).peekable();
         // An entry has either slow or quick requests. Direct requests of the entry's class may go now in three cases:
         // - No parcel of that class is waiting.

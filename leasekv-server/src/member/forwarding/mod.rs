@@ -207,7 +207,7 @@ impl Forwarding {
     }
 
     /// Whether an expensive read used up the time budget of the last turn.
-    pub(super) fn has_filled_last_turn(&self) -> bool {
+    pub(super) fn has_read_used_up_last_turn(&self) -> bool {
         self.time_used_up_by.is_some()
     }
 

@@ -86,7 +86,7 @@ use std::collections::BTreeMap;
 use std::mem::replace;
 use std::time::Duration;
 
-use super::log::LONGEST_STEP;
+use super::log::MAX_TURN_GAP;
 use super::message::{Message, ParcelContent};
 use leasekv::consensus::{Members, Term, Time};
 use leasekv::id::Id;
@@ -195,7 +195,7 @@ impl State {
             }
             // A long gap between turns means that this process was paused, so the echoes may simply be waiting unread
             // in a socket.
-            _ if step > LONGEST_STEP || !has_waited(link, OVERDUE_AFTER, now) => State::Healthy,
+            _ if step > MAX_TURN_GAP || !has_waited(link, OVERDUE_AFTER, now) => State::Healthy,
             State::Healthy => State::Suspect { overdue_for: Duration::ZERO, bytes_before: link.received_bytes },
             // The link has delivered so much data that it is busy, not faulty.
             State::Suspect { bytes_before, .. }

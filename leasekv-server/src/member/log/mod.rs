@@ -36,7 +36,7 @@ pub(super) use format::{Format, Upgrade};
 pub(super) use freshness::Freshness;
 pub use observer::ApplyObserver;
 pub(super) use pacing::Pacing;
-pub(super) use progress::{LONGEST_STEP, Progress};
+pub(super) use progress::{MAX_TURN_GAP, Progress};
 pub(super) use reads::{Reads, is_confirmed};
 pub(super) use store::{ApplyHooks, Words, run_each};
 pub use store::{Checkpoint, run_without_replies};

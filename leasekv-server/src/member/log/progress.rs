@@ -20,7 +20,7 @@ use leasekv::consensus::Time;
 
 /// A longer gap between two turns means that this process was frozen or busy. The excess says nothing about the other
 /// members, and does not count as time spent waiting for them.
-pub(crate) const LONGEST_STEP: Duration = Duration::from_secs(1);
+pub(crate) const MAX_TURN_GAP: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
@@ -46,7 +46,7 @@ impl Progress {
     pub(crate) fn note_turn(&mut self, now: Time, is_awaited: bool) {
         let was_peer_busy = take(&mut self.was_peer_busy);
         match replace(&mut self.awaited_at, is_awaited.then_some(now)) {
-            Some(last) if !was_peer_busy => self.note(now.min(self.at + now.since(last).saturating_sub(LONGEST_STEP))),
+            Some(last) if !was_peer_busy => self.note(now.min(self.at + now.since(last).saturating_sub(MAX_TURN_GAP))),
             _ => self.note(now),
         }
     }
@@ -65,7 +65,7 @@ impl Progress {
     /// The latest time for the next turn; `None` if no request is waiting. If the event loop slept longer, the gap
     /// would be mistaken for a freeze, and would not count towards the timeouts.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.awaited_at.map(|at| at + LONGEST_STEP)
+        self.awaited_at.map(|at| at + MAX_TURN_GAP)
     }
 }
 

@@ -65,7 +65,7 @@ impl Peers {
         }
         peer.answer.refusal = refusal;
         peer.answer.lacks_lineage = theirs.is_none();
-        peer.answer.is_recovered = answer == Some(&former::dismissal());
+        peer.answer.is_recovered = answer == Some(&former::removal_response());
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }

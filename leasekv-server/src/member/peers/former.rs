@@ -56,6 +56,6 @@ impl FormerClusters {
 /// The handshake response that makes a member of a former cluster exit. Its lineage is empty on purpose. With the
 /// current lineage, the receiver could take the recovered member for a member of another cluster, and ignore the
 /// response.
-pub(crate) fn dismissal() -> HandshakeResponse {
+pub(crate) fn removal_response() -> HandshakeResponse {
     HandshakeResponse { refusal: Some(Refusal::Removed), lineage: Some(Lineage::default()) }
 }

@@ -12,7 +12,7 @@
 use super::handshake::{Handshake, Refusal};
 use super::peer::{LinkState, Peer};
 use super::problem::Problem;
-use super::split_brain::{CALLER_TIMEOUT, Situation, Standing};
+use super::split_brain::{CALLER_TIMEOUT, ServingState, Situation};
 use super::state::Peers;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -31,7 +31,7 @@ impl Peers {
     }
 
     /// Whether this member may serve clients. `was_always_alone` is set if its log has never named another member.
-    pub(crate) fn standing(&self, now: Time, was_always_alone: bool) -> Standing {
+    pub(crate) fn serving_state(&self, now: Time, was_always_alone: bool) -> ServingState {
         let situation = Situation {
             was_always_alone,
             is_sole_voter: self.members.is_sole_voter(),
@@ -39,7 +39,7 @@ impl Peers {
             takes_part: self.takes_part(now),
             refused: self.refused(),
         };
-        self.evidence.standing(now, situation)
+        self.evidence.serving_state(now, situation)
     }
 
     /// Records that an incoming handshake was rejected as a stranger's. A stranger with an empty log is ignored,
@@ -70,7 +70,7 @@ impl Peers {
 
     /// Whether a connecting server was in the same cluster as this member before `member recover`. `cluster` is the
     /// cluster ID in the header of the server's connection, and differs from this member's cluster ID. If the result is
-    /// `true`, the caller must send the [`dismissal`](super::former::dismissal), a response that makes the server exit.
+    /// `true`, the caller must send the [`removal_response`](super::former::removal_response), which makes the server exit.
     pub(crate) fn is_former_member(&self, from: Id, cluster: u128, handshake: &Handshake) -> bool {
         self.former_clusters.include(self.members.own_id(), from, cluster, handshake)
     }

@@ -84,7 +84,7 @@ pub(crate) struct Evidence {
 
 /// Whether a member may run commands on keys, and admit new members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum ServingState {
     Serving,
     /// The cluster's only voter has just started. It holds requests for up to a second, until the other servers have
     /// answered. A sole voter needs no other member for a quorum, so nothing else would keep it from serving outdated
@@ -108,7 +108,7 @@ pub(crate) enum Stop {
     ForgotPeer(Id),
 }
 
-/// The facts besides the [`Evidence`] that decide a member's [`Standing`].
+/// The facts besides the [`Evidence`] that decide a member's [`ServingState`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
     /// Whether this is a single server whose log has never named another member.
@@ -123,7 +123,7 @@ pub(super) struct Situation {
 
 impl Evidence {
     /// Decides from the evidence whether the member may serve.
-    pub(super) fn standing(&self, now: Time, situation: Situation) -> Standing {
+    pub(super) fn serving_state(&self, now: Time, situation: Situation) -> ServingState {
         let Evidence { awaits_listed, listed_member, divergence, forgotten_peer, unchecked: _ } = self;
         let Situation { was_always_alone, is_sole_voter, is_in_startup_wait, takes_part, refused } = situation;
         // A removed member exits instead.
@@ -136,9 +136,9 @@ impl Evidence {
         }
         let is_waiting = is_in_startup_wait && (*awaits_listed || !takes_part);
         match stop {
-            Some(stop) => Standing::Stopped(stop),
-            None if is_waiting && is_sole_voter => Standing::Starting,
-            None => Standing::Serving,
+            Some(stop) => ServingState::Stopped(stop),
+            None if is_waiting && is_sole_voter => ServingState::Starting,
+            None => ServingState::Serving,
         }
     }
 }

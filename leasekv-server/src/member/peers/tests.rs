@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::former::FormerClusters;
 use super::handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, TimeReport};
-use super::split_brain::{Standing, Stop};
+use super::split_brain::{ServingState, Stop};
 use super::{LinkState, Metadata, Peers, Problem};
 use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
@@ -550,11 +550,14 @@ fn a_member_waits_one_second_for_answers_and_only_a_sole_voter_holds_requests_me
     assert_eq!(one.peers.deadline(NOW), Some(after(1)));
     let verdicts = |ms| (one.peers.takes_part(after_ms(ms)), one.peers.may_bootstrap(after_ms(ms)));
     assert_eq!([999, 1_000].map(verdicts), [(false, false), (true, true)]);
-    assert_eq!((one.peers.deadline(after(1)), one.peers.standing(NOW, false)), (None, Standing::Serving));
+    assert_eq!((one.peers.deadline(after(1)), one.peers.serving_state(NOW, false)), (None, ServingState::Serving));
     (one.peers.members, one.peers.peers) = (Members::new(one.id, &[]), [].into());
-    assert_eq!(one.peers.standing(NOW, true), Standing::Serving);
+    assert_eq!(one.peers.serving_state(NOW, true), ServingState::Serving);
     one.peers.evidence.awaits_listed = true;
-    assert_eq!([999, 1_000].map(|ms| one.peers.standing(after_ms(ms), true)), [Standing::Starting, Standing::Serving]);
+    assert_eq!(
+        [999, 1_000].map(|ms| one.peers.serving_state(after_ms(ms), true)),
+        [ServingState::Starting, ServingState::Serving]
+    );
 }
 
 #[test]
@@ -562,14 +565,14 @@ fn a_strangers_call_counts_for_fifteen_seconds_and_stops_only_a_single_server() 
     let mut one = Member::start(1, &Metadata::new(), 1).with_log();
     let [_, _, stranger] = acquainted(20, None);
     let call = stranger.peers.handshake();
-    let verdicts = |one: &Member, ms| (one.peers.rival(after_ms(ms)), one.peers.standing(after_ms(ms), true));
+    let verdicts = |one: &Member, ms| (one.peers.rival(after_ms(ms)), one.peers.serving_state(after_ms(ms), true));
     one.peers.note_stranger_call(NOW, stranger.id, &Handshake { state: Status::default(), ..call.clone() });
-    assert_eq!(verdicts(&one, 0), (None, Standing::Serving), "it has no data");
+    assert_eq!(verdicts(&one, 0), (None, ServingState::Serving), "it has no data");
     one.peers.note_stranger_call(NOW, stranger.id, &call);
-    assert_eq!(verdicts(&one, 14_999), (Some(stranger.id), Standing::Stopped(Stop::ForgotPeer(stranger.id))));
-    assert_eq!(verdicts(&one, 15_000), (None, Standing::Serving));
+    assert_eq!(verdicts(&one, 14_999), (Some(stranger.id), ServingState::Stopped(Stop::ForgotPeer(stranger.id))));
+    assert_eq!(verdicts(&one, 15_000), (None, ServingState::Serving));
     one.peers.evidence.listed_member = Some("other:1".to_owned());
-    assert_eq!(one.peers.standing(NOW, false), Standing::Serving);
+    assert_eq!(one.peers.serving_state(NOW, false), ServingState::Serving);
     one.peers.set_cluster_id(Some(1), Some(1));
     assert_eq!(one.peers.rival(NOW), None);
     let [mut met, ..] = acquainted(10, None);

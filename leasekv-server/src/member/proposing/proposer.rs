@@ -240,14 +240,14 @@ impl Proposer {
     ) -> bool {
         let now = core.now();
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
-        let own_bytes = requests.gathered().front().map_or(0, Proposal::bytes);
-        let (version, (has_own, parcels, forwarded)) = match agenda.upgrade {
+        let direct_bytes = requests.gathered().front().map_or(0, Proposal::bytes);
+        let (version, (has_direct, parcels, forwarded)) = match agenda.upgrade {
             Upgrade::Due(version) => (version, (false, 0, Load::default())),
             Upgrade::None | Upgrade::NeedsQuorum => {
-                (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes))
+                (LogVersion::FIRST, inbox.plan(direct_bytes, core.options.entry_bytes))
             }
         };
-        let mut proposal = if has_own { requests.next_proposal() } else { Proposal::default() };
+        let mut proposal = if has_direct { requests.next_proposal() } else { Proposal::default() };
         let serves = || {
             let mut all = std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
             agenda.may_run_pops && all.any(|writes| may_serve_pops(writes, &clients.blocked, core.keyspace()))

@@ -26,7 +26,7 @@
 
 use std::collections::VecDeque;
 
-use crate::member::clients::tracking::Tried;
+use crate::member::clients::tracking::TriedRequest;
 use crate::member::clients::{Blocked, Clients, Pop, Proposal, Submitted};
 use crate::member::options::{Options, WORK_PER_TURN};
 use crate::redis::keyspace::any_write;
@@ -55,7 +55,7 @@ pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspa
 pub(super) fn serve_pops(
     trial: &mut Trial<'_>,
     clients: &mut Clients,
-    observed_requests: &mut Vec<Tried>,
+    observed_requests: &mut Vec<TriedRequest>,
     options: &Options,
     term: Term,
     now: Time,
@@ -88,7 +88,13 @@ pub(super) fn serve_pops(
             }
             request.stop_timer(timer, &args, trial.keyspace());
             if request.interest.is_observed() {
-                observed_requests.push(Tried::new(request.clone(), &args, &bytes, None, start..trial.outcome_bytes()));
+                observed_requests.push(TriedRequest::new(
+                    request.clone(),
+                    &args,
+                    &bytes,
+                    None,
+                    start..trial.outcome_bytes(),
+                ));
             }
             drop(args);
             clients

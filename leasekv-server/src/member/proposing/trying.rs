@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use super::serving::serve_pops;
 use super::space::Space;
 use crate::budget::Budget;
-use crate::member::clients::tracking::Tried;
+use crate::member::clients::tracking::TriedRequest;
 use crate::member::clients::{Clients, Proposal, Requests, TriedReplies};
 use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
@@ -70,7 +70,7 @@ pub(super) fn try_proposal(
     space: &Space,
 ) -> VecDeque<Batch> {
     let (term, now, options) = (core.consensus.term(), core.now(), &core.options);
-    let mut serve = |trial: &mut Trial<'_>, observed: &mut Vec<Tried>| {
+    let mut serve = |trial: &mut Trial<'_>, observed: &mut Vec<TriedRequest>| {
         if may_run_pops {
             serve_pops(trial, clients, observed, options, term, now);
         }
@@ -103,7 +103,7 @@ pub(super) fn try_proposal(
             request.stop_timer(timer, &args, trial.keyspace());
             if let Some(start) = start {
                 let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
-                tried.observed.push(Tried::new(request.clone(), &args, tried.replies.last(), calls, writes));
+                tried.observed.push(TriedRequest::new(request.clone(), &args, tried.replies.last(), calls, writes));
             }
             // A blocking request may have to wait for data. So its reply is kept apart from the others, and whether to
             // send it is decided when the outcome is applied.
@@ -131,9 +131,9 @@ pub(super) fn try_proposal(
             }
         }
         let own_end = stopwatch.read();
-        let own_work = (count > 0).then(|| own_end.saturating_sub(started));
+        let direct_work = (count > 0).then(|| own_end.saturating_sub(started));
         let work = || stopwatch.read().saturating_sub(own_end);
-        inbox.try_parcels(parcels, trial, options.entry_bytes, own_work, work, |trial| {
+        inbox.try_parcels(parcels, trial, options.entry_bytes, direct_work, work, |trial| {
             serve(trial, &mut tried.observed)
         });
         // One number stands for the growth both on disk and in memory, so take the larger of the two.

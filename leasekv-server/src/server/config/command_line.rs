@@ -536,7 +536,9 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
             ErrorKind::InvalidSubcommand => member_usage_error(Some(&context(ContextKind::InvalidSubcommand))),
             ErrorKind::ArgumentConflict => format!("{name} is given twice"),
             ErrorKind::TooManyValues => format!("{name} takes no value"),
-            ErrorKind::InvalidValue => format!("{name} needs {}", describe_placeholder(placeholder.trim_matches(['<', '>']))),
+            ErrorKind::InvalidValue => {
+                format!("{name} needs {}", describe_placeholder(placeholder.trim_matches(['<', '>'])))
+            }
             kind => format!("{}; see --help", kind.as_str().unwrap_or("invalid arguments")),
         }
     })

@@ -50,7 +50,8 @@ impl FileContents {
     /// Reads all `paths`. Symbolic links are resolved again at each call. A file with more than `max_bytes` is recorded
     /// as unreadable.
     pub(crate) fn read<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, max_bytes: u64) -> FileContents {
-        let found = |path| read_regular_file(path, max_bytes).unwrap_or_else(|error| ReadResult::Error(error.to_string()));
+        let found =
+            |path| read_regular_file(path, max_bytes).unwrap_or_else(|error| ReadResult::Error(error.to_string()));
         FileContents(paths.into_iter().map(|path| (path.clone(), found(path))).collect())
     }
 

@@ -30,7 +30,7 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
         Remote::Client(client) => {
             debug!("client {}: {reason}", connection.from);
             client.closing_reason.iter().for_each(|reason| connections.closings.log(connection.from, reason));
-            connections.clients -= usize::from(client.is_counted);
+            connections.clients -= usize::from(client.has_client_slot);
             client.subscriptions.unsubscribe_all(connection.id, &node.member);
             node.member.note_client_disconnected(ConnectionId(connection.id));
             let now = node.now();

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use log::warn;
 
-use crate::member::peers::split_brain::Standing;
+use crate::member::peers::split_brain::ServingState;
 use crate::server::config::settings::Settings;
 use crate::server::process::system::Waker;
 use crate::server::session::Shared;
@@ -144,7 +144,7 @@ impl Inquiry {
         let called = shared.statistics().commands().map(|(spec, _)| spec);
         let is_used = enrolling::is_used(!shared.keyspace().is_empty(), shared.metrics.peak_bytes.get(), called);
         let node = &mut shared.node;
-        let own = OwnState { is_starting: node.standing == Standing::Starting, is_used };
+        let own = OwnState { is_starting: node.serving_state == ServingState::Starting, is_used };
         // `evidence` holds the signs of a split brain that this server has seen. Its list `unchecked` has a warning for
         // each address whose last poll has failed.
         let (now, evidence) = (node.now(), &mut node.peers.evidence);

@@ -239,10 +239,9 @@ impl Output {
         let id = ConnectionId(connection.id);
         shared.connections.put_back(connection);
         // Report whether this client has too many unsent replies. If so, the member pauses the client's read requests.
-        let is_full = shared
-            .connections
-            .get(index)
-            .is_some_and(|connection| connection.client().is_some() && serving::lacks_room(connection, shared));
+        let is_full = shared.connections.get(index).is_some_and(|connection| {
+            connection.client().is_some() && serving::exceeds_reply_share(connection, shared)
+        });
         shared.node.member.set_full(id, is_full);
     }
 

@@ -487,7 +487,7 @@ pub(super) fn replace_users(users: Users, trigger: Trigger, shared: &mut Shared,
         let Some(old) = client.user().filter(|_| client.closes_at.is_none()) else { continue };
         match users.get(old.name().as_bytes()).filter(|new| new.is_enabled) {
             Some(new) if new.rights == old.rights => {}
-            Some(new) if client.may_stay_with(&new.rights) => {
+            Some(new) if client.is_state_allowed_by(&new.rights) => {
                 client.change_rights(new, ConnectionId(connection.id), connection.from, &mut node.member);
             }
             new => {

@@ -31,7 +31,7 @@ use super::readiness::{Facts, Role, level_of};
 use super::system::{self, Directory};
 use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::{DiskState, Status};
-use crate::member::peers::split_brain::Standing;
+use crate::member::peers::split_brain::ServingState;
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
@@ -89,7 +89,7 @@ pub struct Node {
     problem: Option<Problem>,
     /// Whether the member serves, is still starting, or has stopped serving to prevent a split brain, as of the last
     /// step.
-    pub(crate) standing: Standing,
+    pub(crate) serving_state: ServingState,
     /// The reason why this member is not ready, as last logged, with the line's level. `None` if it is ready.
     logged_reason: Option<(Level, Unready)>,
     /// Whether this member has been ready since it started.
@@ -249,7 +249,7 @@ impl Node {
             has_led,
             working_leader_at: None,
             problem: None,
-            standing: Standing::Starting,
+            serving_state: ServingState::Starting,
             logged_reason: None,
             was_ready: false,
             starts_until,
@@ -394,11 +394,11 @@ impl Node {
         if let Some(leader) = self.member.leader() {
             self.last_leader = leader;
         }
-        self.standing = match self.peers.standing(now, self.member.was_always_alone()) {
+        self.serving_state = match self.peers.serving_state(now, self.member.was_always_alone()) {
             // While it is `Starting`, a sole voter delays client requests until the other servers have responded. Once
             // the member is serving, a peer that joins right after startup must not put it back into that state.
-            Standing::Starting if self.standing == Standing::Serving => Standing::Serving,
-            standing => standing,
+            ServingState::Starting if self.serving_state == ServingState::Serving => ServingState::Serving,
+            serving_state => serving_state,
         };
         self.update_readiness();
         self.warn_of_absent_initial_voters(now);
@@ -517,7 +517,7 @@ impl Node {
 
     /// Whether this member has stopped serving, because its data may be outdated or wrong.
     pub(crate) fn is_stopped(&self) -> bool {
-        matches!(self.standing, Standing::Stopped(_))
+        matches!(self.serving_state, ServingState::Stopped(_))
     }
 
     /// Whether client requests should fail immediately instead of waiting for a leader.
@@ -595,7 +595,7 @@ impl Node {
         let facts = Facts {
             role,
             disk: peers.disk(self.identity.id),
-            standing: &self.standing,
+            serving_state: &self.serving_state,
             admission: peers.problem(now),
             has_log: member.has_log(),
             has_cluster_id: peers.committed_id().is_some(),

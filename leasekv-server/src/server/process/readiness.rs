@@ -13,7 +13,7 @@ use log::Level;
 use super::problem::{Problem, Unready};
 use crate::member::peers;
 use crate::member::peers::handshake::DiskState;
-use crate::member::peers::split_brain::Standing;
+use crate::member::peers::split_brain::ServingState;
 use leasekv::id::Id;
 
 /// The member's state at one moment, as far as readiness depends on it.
@@ -22,7 +22,7 @@ pub(super) struct Facts<'a> {
     pub role: Role,
     pub disk: DiskState,
     /// Whether the member serves, is still starting, or has stopped serving to prevent a split brain.
-    pub standing: &'a Standing,
+    pub serving_state: &'a ServingState,
     /// What keeps this member from taking part in Raft, if anything. For example, a peer may refuse it for having lost
     /// data. See [`Peers::problem`](peers::Peers::problem).
     pub admission: Option<peers::Problem>,
@@ -75,12 +75,12 @@ impl Facts<'_> {
     /// that may result from it. The [`rival`](peers::Peers::rival) closure returns an initial voter that keeps
     /// connecting with the data of another cluster. It is called only if the member is serving.
     pub(super) fn unready(&self, rival: impl FnOnce() -> Option<Id>) -> Option<Unready> {
-        match (self.disk, self.standing) {
+        match (self.disk, self.serving_state) {
             (DiskState::Hangs, _) => Some(Unready::DiskHangs),
             (DiskState::LostFiles, _) => Some(Unready::LostFiles),
-            (DiskState::Works, Standing::Starting) => Some(Unready::Starting),
-            (DiskState::Works, Standing::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
-            (DiskState::Works, Standing::Serving) => {
+            (DiskState::Works, ServingState::Starting) => Some(Unready::Starting),
+            (DiskState::Works, ServingState::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
+            (DiskState::Works, ServingState::Serving) => {
                 let problem = self.problem().or(self.is_behind_after_snapshot.then_some(Problem::Behind));
                 let degraded = self.degraded_link.filter(|_| !self.is_refused()).map(Unready::Degraded);
                 rival().map(Unready::SecondCluster).or(degraded).or(problem.map(Unready::Problem))
@@ -151,7 +151,7 @@ mod tests {
     const READY: Facts<'_> = Facts {
         role: Role::Follower { is_current: true },
         disk: DiskState::Works,
-        standing: &Standing::Serving,
+        serving_state: &ServingState::Serving,
         admission: None,
         has_log: true,
         has_cluster_id: true,
@@ -245,8 +245,8 @@ mod tests {
         let refused = Facts { admission: Some(REFUSED), ..degraded };
         assert_eq!(reason(refused), Some(Unready::Problem(Problem::NotAdmitted(REFUSED))));
         assert_eq!(degraded.unready(|| Some(PEER)), Some(Unready::SecondCluster(PEER)));
-        assert_eq!(reason(Facts { standing: &Standing::Starting, ..degraded }), Some(Unready::Starting));
-        let stopped = Facts { standing: &Standing::Stopped(Stop::ForgotPeer(PEER)), ..degraded };
+        assert_eq!(reason(Facts { serving_state: &ServingState::Starting, ..degraded }), Some(Unready::Starting));
+        let stopped = Facts { serving_state: &ServingState::Stopped(Stop::ForgotPeer(PEER)), ..degraded };
         assert_eq!(stopped.unready(|| Some(PEER)), Some(Unready::Stopped(Stop::ForgotPeer(PEER))));
         assert_eq!(reason(Facts { disk: DiskState::Hangs, ..stopped }), Some(Unready::DiskHangs));
         assert_eq!(reason(Facts { disk: DiskState::LostFiles, ..stopped }), Some(Unready::LostFiles));

@@ -167,7 +167,7 @@ pub(super) fn decide<'a>(
     if admission == Admission::Refuse {
         return Decision::Refuse(Refusal::NoRoom);
     }
-    if !client.is_counted && !slots::is_for_operators(sent) {
+    if !client.has_client_slot && !slots::is_for_operators(sent) {
         return Decision::Refuse(Refusal::NoSlot);
     }
     if let (Some(user), Ok(spec)) = (client.user(), &request.spec) {
@@ -381,7 +381,7 @@ fn share(server: &impl Facts) -> usize {
 
 /// Whether a client must receive some of its replies before more of its read commands may run. This is the case if the
 /// memory for replies is used up, and the client's unsent output exceeds its fair share.
-pub(crate) fn lacks_room(connection: &Connection, shared: &Shared) -> bool {
+pub(crate) fn exceeds_reply_share(connection: &Connection, shared: &Shared) -> bool {
     let is_full = shared.connections.buffer_usage.replies >= shared.settings.max_buffer_bytes;
     is_full && connection.output.len() > share(shared)
 }
@@ -392,7 +392,7 @@ pub(crate) fn lacks_room(connection: &Connection, shared: &Shared) -> bool {
 /// if the connection itself is paused. The client may then be blocked in sending its pipeline, and may not read any
 /// replies until it has finished.
 pub(crate) fn may_resume(connection: &Connection, shared: &Shared) -> bool {
-    !lacks_room(connection, shared)
+    !exceeds_reply_share(connection, shared)
         && (connection.is_paused || connection.output.len() < REPLY_BYTES_PER_TURN.get())
         && (!connection.is_standalone || shared.serves_standalone())
         && shared.member().can_resume()

@@ -17,7 +17,7 @@ use super::commands::versions::{self, Verdict};
 use super::commands::{databases, submitting};
 use super::shared::Shared;
 use crate::member::forwarding::Availability;
-use crate::member::peers::split_brain::Standing;
+use crate::member::peers::split_brain::ServingState;
 use crate::redis::Spec;
 use leasekv::consensus::Time;
 
@@ -60,7 +60,7 @@ pub(super) trait Facts {
 impl Facts for Shared {
     #[inline]
     fn is_starting(&self) -> bool {
-        self.node.standing == Standing::Starting
+        self.node.serving_state == ServingState::Starting
     }
 
     #[inline]

@@ -70,15 +70,15 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         return Ok(0);
     };
     if *first != frames::MAGIC[0] {
-        let is_counted = slots::count_as_client(connection.id, shared);
-        if !is_counted && connection.is_standalone {
+        let has_client_slot = slots::count_as_client(connection.id, shared);
+        if !has_client_slot && connection.is_standalone {
             connection.output.buffer_mut().extend_from_slice(TOO_MANY);
             connection.is_closing = true;
             note_rejected(connection.from, shared);
             return Ok(bytes.len());
         }
         let mut client = Client::new(shared.settings.client_passwords(connection.is_standalone).is_empty(), now);
-        (client.is_standalone, client.is_counted) = (connection.is_standalone, is_counted);
+        (client.is_standalone, client.has_client_slot) = (connection.is_standalone, has_client_slot);
         client.local_address = connection.stream.socket().local_addr().ok();
         if client.is_standalone {
             shared.node.member.open_standalone(ConnectionId(connection.id));
@@ -183,7 +183,7 @@ fn dismiss(connection: &mut Connection, from: Id) {
          recovery was a mistake, stop this member, and start the former members again",
         connection.from
     );
-    frames::write_response(&former::dismissal(), connection.output.buffer_mut());
+    frames::write_response(&former::removal_response(), connection.output.buffer_mut());
     connection.is_closing = true;
 }
 

@@ -34,7 +34,7 @@ use crate::server::process::system;
 use leasekv::consensus::Time;
 
 pub use super::admission::{Admission, must_wait};
-pub(crate) use super::admission::{lacks_room, may_resume};
+pub(crate) use super::admission::{exceeds_reply_share, may_resume};
 pub use super::commands::submitting::refusal;
 
 /// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
@@ -105,8 +105,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         let request = Request { sent, args, spec, has_caught_up };
         // A client in an operator slot has sent an application's command. Move it to a client slot if one is free.
         // Otherwise `decide` refuses the request.
-        if !caller.client.is_counted && admission == Admission::Run && !slots::is_for_operators(sent) {
-            caller.client.is_counted = slots::count_as_client(caller.connection_id, shared);
+        if !caller.client.has_client_slot && admission == Admission::Run && !slots::is_for_operators(sent) {
+            caller.client.has_client_slot = slots::count_as_client(caller.connection_id, shared);
         }
 
         let decision = decide(caller.client, &request, admission, load, shared, now);

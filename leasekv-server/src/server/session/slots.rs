@@ -101,10 +101,10 @@ pub(crate) fn evictable_at(connection: &Connection) -> Time {
 }
 
 /// Whether a connection without a client slot has been idle for so long that it must be closed.
-pub(crate) fn is_overdue(connection: &Connection, now: Time) -> bool {
+pub(crate) fn has_idle_timed_out(connection: &Connection, now: Time) -> bool {
     let idle_since = match &connection.remote {
         Remote::Unknown { is_over_limit: true } => connection.since,
-        Remote::Client(client) if !client.is_counted && !awaits_reply(client) => client.last_command.1,
+        Remote::Client(client) if !client.has_client_slot && !awaits_reply(client) => client.last_command.1,
         _ => return false,
     };
     now.since(idle_since) > IDLE_TIMEOUT
@@ -125,7 +125,7 @@ mod tests {
     /// A client in an operator slot that sent its last `command` at 100 ms.
     fn operator(command: &'static str, change: fn(&mut Client)) -> Remote {
         let mut client = Client::new(true, at(0));
-        (client.is_counted, client.last_command) = (false, (command, at(100)));
+        (client.has_client_slot, client.last_command) = (false, (command, at(100)));
         change(&mut client);
         Remote::Client(Box::new(client))
     }
@@ -141,7 +141,7 @@ mod tests {
             (Remote::Http, "", at(20), None),
             (Remote::Http, "GET", at(200), None),
             (operator("ping", |_| {}), "", at(200), Some(100)),
-            (operator("ping", |it| it.is_counted = true), "", at(200), None),
+            (operator("ping", |it| it.has_client_slot = true), "", at(200), None),
             (operator("dbsize", |_| {}), "", at(1_100), Some(100)),
             (operator("leasekv.member", |_| {}), "", at(1_100), Some(100)),
             (operator("leasekv.member", |it| it.is_authenticated = false), "", at(200), Some(100)),
@@ -153,7 +153,8 @@ mod tests {
             let connection = connections.get_mut(0).expect("it was added");
             connection.input = input.into();
             assert_eq!(evictable_at(connection), yields, "{connection:?}");
-            let are_overdue = [5_000, 5_001].map(|ms| is_overdue(connection, at(idle_since_ms.unwrap_or(60_000) + ms)));
+            let are_overdue =
+                [5_000, 5_001].map(|ms| has_idle_timed_out(connection, at(idle_since_ms.unwrap_or(60_000) + ms)));
             assert_eq!(are_overdue, [false, idle_since_ms.is_some()], "{connection:?}");
         }
     }

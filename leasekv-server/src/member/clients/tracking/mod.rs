@@ -82,7 +82,7 @@ pub(crate) enum Scripts {
 
 /// A [tracked or monitored](Interest) request that has run in a trial. It is kept until the trial's outcome is applied.
 #[derive(Debug)]
-pub(crate) struct Tried {
+pub(crate) struct TriedRequest {
     request: Submitted,
     args: Vec<u8>,
     calls: Option<Calls>,
@@ -91,17 +91,17 @@ pub(crate) struct Tried {
     writes: Range<usize>,
 }
 
-impl Tried {
+impl TriedRequest {
     pub(crate) fn new(
         request: Submitted,
         args: &[&[u8]],
         reply: &[u8],
         calls: Option<Calls>,
         writes: Range<usize>,
-    ) -> Tried {
+    ) -> TriedRequest {
         let mut packed = Vec::new();
         pack(if request.interest.tracks_reads { args } else { &args[..1] }, &mut packed);
-        Tried { may_have_read: may_have_read(request.spec, reply), request, args: packed, calls, writes }
+        TriedRequest { may_have_read: may_have_read(request.spec, reply), request, args: packed, calls, writes }
     }
 }
 
@@ -130,7 +130,7 @@ pub(crate) struct Tracking {
     /// Invalidations that have not been added to the replies yet.
     pending: Vec<(ConnectionId, Invalidation)>,
     /// The tried requests whose writes are not all applied yet.
-    tried: VecDeque<Tried>,
+    tried: VecDeque<TriedRequest>,
     /// How many bytes of the current outcome are applied. `None` unless tried requests are waiting for their replies.
     applied_bytes: Option<usize>,
     /// The commands that scripts have called, kept for `MONITOR` until the event loop takes them.
@@ -258,7 +258,7 @@ impl Tracking {
     }
 
     /// Call this before an outcome is applied, with the requests whose replies the trial has prepared.
-    pub(crate) fn begin_outcome(&mut self, tried: Vec<Tried>) {
+    pub(crate) fn begin_outcome(&mut self, tried: Vec<TriedRequest>) {
         self.applied_bytes = (!tried.is_empty()).then_some(0);
         self.tried = tried.into();
     }

@@ -161,7 +161,7 @@ fn noperm_is_for_a_request_beyond_the_users_rights() {
 
 #[test]
 fn an_operators_slot_serves_no_application() {
-    let (client, server) = (client(|it| it.is_counted = false), Server::default());
+    let (client, server) = (client(|it| it.has_client_slot = false), Server::default());
     assert_eq!(outcome(&client, "get a", &server), "NoSlot");
     for line in ["info", "client list", "slowlog get", "slowlog len", "dbsize"] {
         assert_eq!(outcome(&client, line, &server), "Run", "{line}");

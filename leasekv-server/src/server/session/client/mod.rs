@@ -87,7 +87,7 @@ pub struct Client {
     /// Whether the client has connected to the standalone port.
     pub is_standalone: bool,
     /// Whether the client counts towards `--max-clients`. If not, it occupies an operator slot.
-    pub(crate) is_counted: bool,
+    pub(crate) has_client_slot: bool,
     /// Whether the client's later requests must wait until all earlier ones are answered.
     pub must_drain: bool,
     /// Whether the client's last submitted request is a catch-up read. That is a dummy read which the server inserts in
@@ -313,7 +313,7 @@ impl Client {
             login_password: None,
             requester: None,
             is_standalone: false,
-            is_counted: true,
+            has_client_slot: true,
             must_drain: false,
             is_catching_up: false,
             awaits_switch: false,
@@ -377,7 +377,7 @@ impl Client {
 
     /// Whether the user's new `rights`, after a reload of `--users-file`, still allow the client's current
     /// subscriptions, `MONITOR` and `CLIENT TRACKING`.
-    pub(crate) fn may_stay_with(&self, rights: &Rights) -> bool {
+    pub(crate) fn is_state_allowed_by(&self, rights: &Rights) -> bool {
         let may_run = |args: &[&[u8]]| look_up(args).is_ok_and(|spec| rights.check(spec, args).is_ok());
         self.subscriptions.channels.iter().all(|name| may_run(&[b"subscribe", name]))
             && self.subscriptions.patterns.iter().all(|name| may_run(&[b"psubscribe", name]))

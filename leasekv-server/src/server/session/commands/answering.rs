@@ -6,7 +6,8 @@
 
 use super::caller::Caller;
 use super::{
-    channels, cluster, config, databases, export, info, kill, latency, members, monitor, connection_commands, scripts, sentinel,
+    channels, cluster, config, connection_commands, databases, export, info, kill, latency, members, monitor, scripts,
+    sentinel,
 };
 use super::{standalone, tracking, transactions, users, wait};
 use crate::redis::op::{Op, handler_ops, internal_ops, read_ops, write_ops};

@@ -56,7 +56,7 @@ pub(super) fn text(args: &[&[u8]], mode: &str, caller: &Client, shared: &Shared)
     let is_standalone = caller.is_standalone;
     let sections: [Section<'_>; 14] = [
         ("Server", &|to| server(mode, caller, shared, to)),
-        ("Clients", &|to| clients(caller.is_counted, shared, to)),
+        ("Clients", &|to| clients(caller.has_client_slot, shared, to)),
         ("Memory", &|to| memory(shared, to)),
         ("Persistence", &|to| persistence(shared, to)),
         ("Stats", &|to| stats(shared, to)),
@@ -107,16 +107,16 @@ fn server(mode: &str, caller: &Client, shared: &Shared, to: &mut Lines) {
     }
 }
 
-/// Adds the `Clients` section. `is_counted` is false if the caller has one of the extra connections that are reserved
+/// Adds the `Clients` section. `has_client_slot` is false if the caller has one of the extra connections that are reserved
 /// for operators beyond `--max-clients`. Only such a caller sees `maxclients_reached:1`.
-fn clients(is_counted: bool, shared: &Shared, to: &mut Lines) {
+fn clients(has_client_slot: bool, shared: &Shared, to: &mut Lines) {
     let numbers = shared.member().stats();
     let count = |is_meant: fn(&Client) -> bool| {
         shared.connections.iter().filter(|connection| connection.client().is_some_and(is_meant)).count()
     };
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
-    to.add("maxclients_reached", u8::from(!is_counted && !SlotKind::Client.is_free(shared)));
+    to.add("maxclients_reached", u8::from(!has_client_slot && !SlotKind::Client.is_free(shared)));
     to.add("blocked_clients", numbers.blocked + count(|client| client.wait.is_some()));
     to.add("pubsub_clients", count(|client| client.subscriptions.count() > 0));
     to.add("watching_clients", count(|client| !client.watches.is_empty()));

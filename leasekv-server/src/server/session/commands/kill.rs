@@ -76,7 +76,8 @@ impl<'a> Filter<'a> {
 /// closes. A connection that is receiving a dump has left the event loop, so it is shut down here.
 pub(super) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     let filter = Filter::parse(&args[2..], shared)?;
-    let this_client = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
+    let this_client =
+        filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
     let others =
         shared.connections.iter().filter_map(|other| Some((other.id, other.from, other.since, other.client()?)));
     let dumps = super::export::receivers();

@@ -52,7 +52,7 @@ use std::net::SocketAddr;
 use super::caller::Caller;
 use crate::member::goal::{Goal, GoalError, Health};
 use crate::member::peers::handshake::DiskState;
-use crate::member::peers::split_brain::Standing;
+use crate::member::peers::split_brain::ServingState;
 use crate::redis::Error;
 use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
 use crate::server::process::checkpoints::Question;
@@ -152,7 +152,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     // A server refuses most requests while it checks at startup whether its data is outdated, and after it has found
     // that its data may be wrong. `REMOVE` is allowed, because it can be the remedy: a sole voter stops serving if a
     // learner reports the voter's directory as outdated, and the operator must then be able to remove that learner.
-    if shared.node.standing != Standing::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
+    if shared.node.serving_state != ServingState::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
         let (address, reason) = (shared.node.peers.own_address(), shared.node.problem().unwrap_or_default());
         return Err(GoalError::Waiting(format!("the server at {address} says: {reason}")));
     }

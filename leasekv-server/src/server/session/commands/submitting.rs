@@ -146,7 +146,7 @@ fn enqueue_and_submit(
     // longest write.
     let needs_estimate = match is_write {
         true => returns_values,
-        false => client.longest_write() > 0 || !shared.member().reads_at_once(),
+        false => client.longest_write() > 0 || !shared.member().can_read_now(),
     };
     let Estimate { reply_bytes, value_bytes, has_script } = match spec.op {
         Op::Exec if is_write => keyspace.estimate_transaction(split_prefix(args).1),

@@ -41,8 +41,8 @@ pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> 
 pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
     let client = &*caller.client;
     let port_passwords = shared.settings.client_passwords(client.is_standalone);
-    let has_port_password =
-        name == DEFAULT_USER.as_bytes() && (port_passwords.is_empty() || port_passwords.iter().any(|known| known.matches(password)));
+    let has_port_password = name == DEFAULT_USER.as_bytes()
+        && (port_passwords.is_empty() || port_passwords.iter().any(|known| known.matches(password)));
     let fail = || {
         // Log the name only if such a user exists. An unknown name could be a password that was sent by mistake.
         let shown = str::from_utf8(name).ok().filter(|_| exists(name, shared));

@@ -113,7 +113,13 @@ pub(crate) fn cannot_restrict_script(client: &Client, spec: &Spec, args: &[&[u8]
 /// The verdict for a script for which [`cannot_restrict_script`] is true. Unlike a new command, such a script is never
 /// passed on for the leader to decide, because a leader on an earlier release would run the script without checking
 /// permissions.
-fn restricted_script_verdict(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
+fn restricted_script_verdict(
+    client: &Client,
+    spec: &Spec,
+    args: &[&[u8]],
+    has_caught_up: bool,
+    shared: &Shared,
+) -> Verdict {
     let member = shared.member();
     let error = match client.is_standalone || member.is_leader() && !member.stored_log_version().has_rights() {
         true => Error::constant(
