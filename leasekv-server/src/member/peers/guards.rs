@@ -70,7 +70,8 @@ impl Peers {
 
     /// Whether a connecting server was in the same cluster as this member before `member recover`. `cluster` is the
     /// cluster ID in the header of the server's connection, and differs from this member's cluster ID. If the result is
-    /// `true`, the caller must send the [`removal_response`](super::former::removal_response), which makes the server exit.
+    /// `true`, the caller must send the [`removal_response`](super::former::removal_response), which makes the
+    /// server exit.
     pub(crate) fn is_former_member(&self, from: Id, cluster: u128, handshake: &Handshake) -> bool {
         self.former_clusters.include(self.members.own_id(), from, cluster, handshake)
     }

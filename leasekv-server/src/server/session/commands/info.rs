@@ -107,8 +107,8 @@ fn server(mode: &str, caller: &Client, shared: &Shared, to: &mut Lines) {
     }
 }
 
-/// Adds the `Clients` section. `has_client_slot` is false if the caller has one of the extra connections that are reserved
-/// for operators beyond `--max-clients`. Only such a caller sees `maxclients_reached:1`.
+/// Adds the `Clients` section. `has_client_slot` is false if the caller has one of the extra connections that are
+/// reserved for operators beyond `--max-clients`. Only such a caller sees `maxclients_reached:1`.
 fn clients(has_client_slot: bool, shared: &Shared, to: &mut Lines) {
     let numbers = shared.member().stats();
     let count = |is_meant: fn(&Client) -> bool| {

@@ -288,8 +288,8 @@ mod tests {
     fn a_key_cannot_disturb_a_terminal_or_pass_for_another_field() {
         let keys: [&[u8]; 6] = [b"user:{1}", b"", b"a b", b"(ONCE)", b"\x1b[2J\n\xc2\x9b", b"it's \"\\'"];
         let expected = ["user:{1}", "\"\"", "\"a b\"", "\"(ONCE)\"", r#""\x1b[2J\n\xc2\x9b""#, r#""it's \"\\'""#];
-        assert_eq!(keys.map(shown), expected);
-        assert_eq!(shown(&[b'k'; 5_000]), format!("\"{}\"...", "k".repeat(MAX_KEY_BYTES)));
+        assert_eq!(keys.map(format_key), expected);
+        assert_eq!(format_key(&[b'k'; 5_000]), format!("\"{}\"...", "k".repeat(MAX_KEY_BYTES)));
     }
 
     #[test]
