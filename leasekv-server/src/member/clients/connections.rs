@@ -438,8 +438,18 @@ impl Clients {
         self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }
 
-    /// Removes and returns the blocked requests that only the leader serves.
+    /// Removes and returns the blocked requests that only the leader serves, so that they can be routed again after a
+    /// change of the leadership.
+    ///
+    /// No element is meant for these pops. So if this member goes on leading, they [only check](Submitted::only_checks),
+    /// and return to their positions in the queue. As writes, they could take an element from an older pop that has
+    /// stayed blocked at a standalone port.
     pub(crate) fn take_blocked_direct(&mut self, version: LogVersion) -> Vec<Packed> {
-        self.blocked.take_all(|connection| version.has_forwarding() && self.table.is_standalone(connection))
+        let mut requests =
+            self.blocked.take_all(|connection| version.has_forwarding() && self.table.is_standalone(connection));
+        for (request, _) in requests.iter_mut().filter(|(request, _)| request.is_write() && version.has_trials()) {
+            (request.only_checks, request.is_readonly) = (true, false);
+        }
+        requests
     }
 }

@@ -51,7 +51,8 @@ pub(super) enum State {
         /// cannot time out before the next examination.
         is_new: bool,
     },
-    /// The waiter has left its queues to run again. If it is a pop, it is going through the log.
+    /// The waiter has left its queues to run again. If it is a pop, it is going through the log, or it only checks
+    /// after a change of the leadership.
     Woken,
     /// The leader has run the pop in a trial, together with the push. The reply waits in
     /// [`Served`](super::served::Served) until their entry commits.

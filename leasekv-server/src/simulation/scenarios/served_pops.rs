@@ -71,6 +71,29 @@ fn workers_are_disconnected_as_soon_as_the_push_is_known_to_be_lost() {
     assert_eq!(jobs_left(&mut world), ":0\r\n");
 }
 
+/// The leader leaves the job for the follower's worker, so the job is still in the log when the leader doubts its quorum.
+/// That makes it route the pop at its `--listen` port again.
+#[test]
+fn the_youngest_worker_keeps_its_place_while_the_leader_has_no_majority() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let workers = [world.connect_standalone((leader + 1) % 3), world.connect_standalone(leader), world.connect(leader)];
+    for worker in workers {
+        world.send(worker, "BLPOP jobs 0");
+        world.run_for(SECOND / 10);
+    }
+    world.cluster.freeze_others(leader, 2 * SECOND);
+    let producer = world.connect(leader);
+    world.send(producer, "RPUSH jobs a");
+    world.run_for(5 * SECOND);
+    assert_eq!(world.replies(workers[2]), [""; 0]);
+
+    world.send(producer, "RPUSH jobs b c");
+    world.run_for(SECOND);
+    assert_eq!(world.replies(workers[2]), ["*2\r\n$4\r\njobs\r\n$1\r\nc\r\n"]);
+    assert_eq!(jobs_left(&mut world), ":0\r\n");
+}
+
 const WORKERS: usize = 60;
 
 /// Pushes a job for each of [`WORKERS`], and returns how many are served before the producer's next request. In the end,
