@@ -627,9 +627,11 @@ impl DiskSpace {
             return Admission::Store;
         }
         let fits = self.fits(usage);
-        // A snapshot is worth waiting for only if it frees more than M/64, which is the smallest log budget.
+        // A snapshot is worth waiting for only if it frees more than M/64, which is the smallest log budget. It also
+        // replaces the writes that wait behind this one. If those did not count, small writes would each wait for room
+        // in turn, and queue up without ever causing a snapshot.
         Admission::Tight {
-            needs_snapshot: fits && logged_bytes + bytes > capped_reserve / 64,
+            needs_snapshot: fits && logged_bytes + bytes.max(self.waiting_bytes) > capped_reserve / 64,
             is_within_bound: bytes + capped_reserve / 16 <= headroom || bytes <= self.log_allowance(),
         }
     }

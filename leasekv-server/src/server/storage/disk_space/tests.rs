@@ -285,6 +285,10 @@ fn a_write_waits_for_a_snapshot_only_if_it_could_take_its_room() {
     let mut space = protected_with(128 * MIB);
     space.turn(0, 810 * MIB, 0, KEY_BYTES);
     assert_eq!([2 * MIB - 1, 2 * MIB].map(|logged| space.admit(1, logged)), [tight(false, true), tight(true, true)]);
+    for (waiting_bytes, needs_snapshot) in [(2 * MIB + 1, true), (2 * MIB, false), (0, false)] {
+        space.waiting_bytes = waiting_bytes;
+        assert_eq!(space.admit(1, 0), tight(needs_snapshot, true), "the writes behind this one count, too");
+    }
     space.turn(0, 500 * MIB, 0, KEY_BYTES);
     assert_eq!([80 * MIB, 80 * MIB + 1].map(|bytes| space.admit(bytes, 0)), [tight(false, true), tight(false, false)]);
 }
