@@ -132,7 +132,9 @@ fn disconnect_overdue(now: Time, shared: &mut Shared) {
     for index in indices_where(shared, |connection| {
         connection.stuck_since.is_some_and(is_stuck) || slots::has_idle_timed_out(connection, now)
     }) {
-        if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {
+        if let Some(from) =
+            shared.connections.get(index).filter(|it| it.stuck_since.is_some_and(is_stuck)).map(|it| it.from)
+        {
             shared.connections.closings.log(from, &format!("it has read nothing for {} s", STALL_TIMEOUT.as_secs()));
         }
         close_now(index, shared);
