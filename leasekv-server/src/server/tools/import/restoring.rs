@@ -27,6 +27,10 @@ use crate::server::backup::seal::number;
 /// containers.
 const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
 
+const RERUN_WARNING: &str = "warning: the same command restores all keys of this run again, even those that clients have \
+    deleted since, and with --existing replace it overwrites their changes. To avoid that, delete that key, and select \
+    the missing keys with --match";
+
 /// An open backup. It is a regular file, so it can be read twice.
 #[derive(Debug)]
 pub struct BackupFile {
@@ -58,7 +62,12 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
         report.verdict()?;
         writer.finish().map(|()| summary)
     });
-    restored.map_err(|error: Error| error.unfinished(selection))
+    // After a failed key, the marker no longer records which keys this run has finished: see `staging`.
+    let repeats_keys = !selection.has_no_option_but_exclude() && report.losses() > 0;
+    restored.map_err(|error: Error| match repeats_keys {
+        true => error.unfinished(selection).with_line(RERUN_WARNING),
+        false => error.unfinished(selection),
+    })
 }
 
 /// A backup that was checked.
