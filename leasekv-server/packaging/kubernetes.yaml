@@ -23,7 +23,7 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: leasekv-tools
+  name: leasekv-config
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
@@ -289,7 +289,7 @@ spec:
       volumes:
         - name: tools
           configMap:
-            name: leasekv-tools
+            name: leasekv-config
         - name: temporary
           emptyDir: {}
         # The server needs the file `second`. It is empty unless the Secret, as the later source, has that key.
@@ -298,7 +298,7 @@ spec:
             defaultMode: 0440
             sources:
               - configMap:
-                  name: leasekv-tools
+                  name: leasekv-config
                   items:
                     - key: empty
                       path: second

@@ -1,7 +1,8 @@
+{{- /* Pods of 0.10.0 mount a ConfigMap NAME-tools until they are replaced, and lack the files that this one names. */ -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "leasekv.fullname" . }}-tools
+  name: {{ include "leasekv.fullname" . }}-config
   labels:
     {{- include "leasekv.labels" . | nindent 4 }}
 data:

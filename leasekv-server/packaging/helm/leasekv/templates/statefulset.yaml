@@ -161,7 +161,7 @@ spec:
       volumes:
         - name: tools
           configMap:
-            name: {{ $name }}-tools
+            name: {{ $name }}-config
         - name: temporary
           emptyDir: {}
         # The server needs the file `second`. It is empty unless the Secret, as the later source, has that key.
@@ -170,7 +170,7 @@ spec:
             defaultMode: 0440
             sources:
               - configMap:
-                  name: {{ $name }}-tools
+                  name: {{ $name }}-config
                   items:
                     - key: empty
                       path: second
