@@ -30,8 +30,9 @@ impl Member {
             return;
         }
         // Find a lower bound for when the message was sent. A follower sends the leader probes, which the leader
-        // echoes. Messages arrive in order, so `message` was sent after the last echoed probe. Old log versions have no
-        // probes; there, assume that the message had no delay.
+        // echoes. The leader's messages arrive in order, so it sent `message` after the last echo that has arrived, and
+        // hence after this member sent the echoed probe. The log version also decides which features the cluster uses.
+        // Under a version without forwarding, no probes are sent, so assume that the message had no delay.
         let echoed = if forwarding::has_probes(&self.core) {
             self.forwarding.health.echoed_probe_sent_at(message.term)
         } else {
@@ -53,9 +54,9 @@ impl Member {
     /// and so on.
     pub fn receive_forwarded(&mut self, now: Time, from: Id, message: forwarding::Message) {
         self.core.set_clock(now);
-        // A ReadIndex response has the leader's clock for key expiry, `at_ms`. Record that value only if the leader has
-        // committed an entry in its own term. Otherwise `commit` names an earlier term, and `at_ms` would be attributed
-        // to the wrong leader.
+        // A ReadIndex response has the leader's clock for key expiry, `at_ms`, and the term and index of its last
+        // committed entry, `commit`. The clock is recorded under `commit.term`. Until the leader has committed an entry
+        // of its own, that is an earlier leader's term, so the clock must not be recorded.
         if let forwarding::Message::Answer { commit, at_ms, .. } = message
             && commit.term == self.core.consensus.term()
             && self.core.consensus.leader() == Some(from)
@@ -107,8 +108,9 @@ impl Member {
     /// Records that `peer` has begun to use a new connection.
     pub(crate) fn note_peer_connected(&mut self, peer: Id) {
         self.forwarding.note_peer_connected(peer, &self.core);
-        // Replication to the peer may have stalled for lack of its acknowledgements, so entries with old timestamps may
-        // be sent now. The proposer then appends an entry with the current time.
+        // Replication to the peer may have stalled for lack of its acknowledgements, and may now resume with entries
+        // whose timestamps are old. The peer would take such a timestamp for the current time, and expire keys late if
+        // it were elected. So the proposer appends an entry with the current time if necessary.
         self.proposer.note_link_opened();
     }
 

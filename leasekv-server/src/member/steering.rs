@@ -75,7 +75,7 @@ impl Member {
         Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
     }
 
-    /// The number of commits of a second or more that this member has measured as the leader, for the metrics.
+    /// The number of commits that took at least one second while this member was leader, for the metrics.
     pub(crate) fn slow_commits(&self) -> u64 {
         self.configurator.slow_commits()
     }
@@ -92,7 +92,7 @@ impl Member {
     }
 
     /// Begins to hand over to `to`, or to any voter. If that voter does not catch up soon, this member goes on leading.
-    /// Does nothing unless this member leads, and is not handing over already.
+    /// Does nothing if this member does not lead, or if it is already handing over.
     pub fn begin_transfer(&mut self, to: Option<Id>) {
         self.succession.begin_transfer(to, self.configurator.handover_timeout(&self.core), &self.core);
     }

@@ -19,8 +19,8 @@
 //!
 //! If a request is dropped without an error reply, no later request of its connection may run, because the client
 //! relies on their order. This matters most for a client that has disconnected: its requests still run, but it cannot
-//! get an error. So its requests are not retried after a leader change. And if one of them times out, all its later
-//! requests are dropped too.
+//! get an error. After a leader change, a retry of one request could be refused unnoticed while a later request runs,
+//! so its requests are not retried. And if one of them times out, all its later requests are dropped too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
@@ -182,12 +182,13 @@ impl Requests {
         proposals
     }
 
-    /// Makes each write of `proposal` fail if it needs a newer log format than `version`.
+    /// Rewrites each write of `proposal` that needs a newer log format than `version`, so that it fails when it is
+    /// applied.
     ///
     /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
     /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
-    /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
-    /// position among its connection's replies.
+    /// `ONCE` in the log. If the cluster's log version lacks the wrapped command, `ONCE` replies with an error, even on
+    /// a release that knows the command. The write thus keeps its position among its connection's replies.
     pub(crate) fn refuse_too_new_writes(proposal: &mut Proposal, version: LogVersion) {
         let is_too_new = |request: &Submitted, args: &[&[u8]]| {
             request.is_write() && request.spec.version_for(args) > version.number()

@@ -81,9 +81,9 @@ pub(crate) struct Proposal {
 #[derive(Debug, Default)]
 pub(crate) struct TriedReplies {
     pub replies: Replies,
-    /// The blocking requests, each with the reply that it gets unless it has to wait for data. The server submits no
-    /// request after a blocking request of the same connection, so these replies can be sent after all those in
-    /// `replies`.
+    /// The blocking requests, each with the reply that it gets unless it has to wait for data. These replies can be
+    /// sent after all those in `replies`. Order matters only within a connection, and the server submits no further
+    /// request of a connection until its blocking request is answered.
     pub blocking: Vec<(Submitted, BlockingRequest, Vec<u8>)>,
     /// The requests that matter to `CLIENT TRACKING` or `MONITOR`.
     pub observed: Vec<TriedRequest>,

@@ -16,7 +16,7 @@ use crate::redis::{Error, Protocol, Reply};
 /// A reply of up to this many bytes is normally still sent when the memory limit for buffered replies is exceeded.
 pub const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
-const LONG_REPLY_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
+const OWN_BUFFER_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
 /// The capacity that the buffers keep after a burst of replies or invalidations. The rest is freed.
 const KEPT_SLOTS: usize = 1 << 16;
 const KEPT_BYTES: usize = 1 << 20;
@@ -42,8 +42,8 @@ pub(crate) enum Invalidation {
     All,
 }
 
-/// An outcome or another event for a client. This is a separate type because [`Outgoing`] is public and exhaustive, and
-/// so cannot gain a variant.
+/// An [`Outgoing`], which is the outcome of a request, or another event for a client. This is a separate type because
+/// [`Outgoing`] is public and exhaustive, and so cannot gain a variant.
 #[derive(Debug)]
 pub(crate) enum Delivery<'a> {
     Outcome(Outgoing<'a>),
@@ -81,7 +81,7 @@ impl Replies {
         let start = self.shared.len();
         write(&mut Reply::new(protocol, &mut self.shared));
         let length = self.shared.len() - start;
-        if length < LONG_REPLY_BYTES.get() {
+        if length < OWN_BUFFER_BYTES.get() {
             return self.slots.push((to, Slot::Reply(length)));
         }
         // The shared buffer now holds the earlier replies and this long one. Copy the shorter of these two parts to a
@@ -104,9 +104,9 @@ impl Replies {
 
     /// Like [`add`](Self::add), but closes the connection instead if the buffered replies already exceed `max_bytes`.
     ///
-    /// There is one exception, so that a client that sends one small request at a time is not disconnected because of
-    /// other clients' replies: a reply of up to [`SHORT_REPLY_BYTES`] is still added, unless the previous item in the
-    /// buffer is for the same connection.
+    /// A reply is still added if it has at most [`SHORT_REPLY_BYTES`], and the previous item in the buffer is for
+    /// another connection. So a client that sends one small request at a time is not disconnected because of other
+    /// clients' replies.
     pub(crate) fn add_within(
         &mut self,
         max_bytes: usize,

@@ -20,7 +20,8 @@ pub struct ConnectionId(pub u64);
 /// A placeholder connection for a request that the server itself makes, and that is forwarded to the leader. The reply
 /// is dropped. An example is the request that removes the watches of a client.
 ///
-/// The server uses this ID if it acts for a client of the standalone port, whose own requests are forwarded too.
+/// The server uses this ID if it acts for a client of the standalone port, the port that never redirects. That client's
+/// requests are forwarded, so the server's request takes the same path.
 pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
 /// Like [`NOBODY`], but the request is not forwarded, so only the leader runs it. The server uses this ID if it acts
 /// for a client whose own requests are not forwarded, such as a client of the `--listen` port.
@@ -98,7 +99,8 @@ pub(crate) struct Submitted {
     /// client's request with a script.
     pub requester: Option<Arc<Requester>>,
     /// Whether this is a blocking pop for which there is no element, and which therefore runs as a read. It only checks
-    /// its arguments and the types of its keys, and then joins the queue of blocked requests.
+    /// its arguments and the types of its keys, and then joins the queue of blocked requests. Besides commands such as
+    /// `BLPOP`, an `XREADGROUP` that waits for new entries counts as a pop.
     pub only_checks: bool,
 }
 

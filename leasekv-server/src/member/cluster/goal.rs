@@ -4,10 +4,11 @@
 //! step from the current configuration. So a goal can be retried after any failure, even with a new leader.
 //!
 //! A joining server has a *ticket*: a random number that identifies its join request. The configuration stores the
-//! ticket with the member. The cluster's initial members have none, so a ticket also shows that a member has joined
-//! later. The same field has a second use: when a learner is promoted in order to replace an old member, the learner's
-//! ticket is overwritten with a value that encodes the old member's ID. A later leader can then see that the
-//! replacement is half done.
+//! ticket with the member. That field has two further uses:
+//!
+//! - The cluster's initial members have no ticket, so a ticket shows that a member has joined later.
+//! - When a learner is promoted in order to replace an old member, the learner's ticket is overwritten with a value
+//!   that encodes the old member's ID. A later leader can then see that the replacement is half done.
 
 use std::fmt;
 

@@ -13,19 +13,20 @@
 //!   where a request begins or ends.
 //!
 //! The choice must be fair, so that one member's clients cannot starve the others. Each origin has its own queue, and
-//! the queues are served round-robin. The leader also has *direct* requests, from the clients of its own cluster port
-//! (`--listen`), which are not forwarded. If an entry has no room for both direct requests and parcels, the two
-//! alternate.
+//! the queues are served round-robin. The leader is itself the origin for the clients of its standalone port. The
+//! requests from the clients of its cluster port (`--listen`) are not forwarded, and are called *direct*. If an entry
+//! has no room for both direct requests and parcels, the two alternate.
 //!
 //! Round-robin alone is not enough with long scripts, because a quick request would wait for one script from each
 //! origin. So an origin counts as *slow* once its requests have taken [`WORK_PER_TURN`] in one trial, and until they
-//! take less in a later trial. The direct requests are classified in the same way. Slow and quick sources never share
-//! an entry, and entries alternate between the two classes. A quick request therefore waits for one long script,
-//! however many are queued.
+//! take less in a later trial. The direct requests are classified in the same way. An entry is planned for only one
+//! class of sources, and entries alternate between the two classes. A quick request therefore waits for one long
+//! script, however many are queued. A source is classified only after it has run, so its first long script can still
+//! share an entry with quick requests.
 //!
-//! When an origin fails, the leader drops that origin's requests that have not begun. The leader notices a killed
-//! process at once, and a silent one after three seconds, but only between two scripts. If only a client disconnects,
-//! its request still runs.
+//! When an origin fails, the leader drops that origin's requests that have not begun. A killed process closes its
+//! connection at once, and a silent one is disconnected after three seconds. In both cases, the leader cannot react
+//! while it runs a script. If only a client disconnects, its request still runs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -106,8 +107,9 @@ pub(crate) struct Inbox {
     announced: Index,
     /// Whether the last entry contained parcels. If so, the direct requests go first when there is no room for both.
     last_entry_had_parcels: bool,
-    /// Whether a slow origin has been served since the last entry with slow direct requests. If so, slow direct
-    /// requests go next.
+    /// Makes slow parcels and slow direct requests alternate. Set by an entry with slow parcels, and cleared when
+    /// direct requests turn out slow in a trial. While it is set, the next slow entry takes waiting slow direct
+    /// requests. Unlike the `last_entry_*` flags, it is not changed by the quick entries in between.
     slow_parcels_went_last: bool,
     /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
@@ -115,8 +117,8 @@ pub(crate) struct Inbox {
     pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,
     /// The size of the accesses that the current trial has added to `accesses`.
     access_bytes: usize,
-    /// This member's ID, while one of its own forwarded requests needs a record of the commands that scripts call, for
-    /// `MONITOR` or client-side caching. The leader is the origin for its own clients.
+    /// This member's ID, while a request from its own standalone port needs a record of the commands that scripts call,
+    /// for `MONITOR` or client-side caching. The leader is the origin of such a request.
     pub(super) recorded_origin: Option<Id>,
     /// The commands that were recorded because of `recorded_origin`. They are passed to this member's `Origin` at the
     /// end of the iteration of the event loop.
@@ -148,6 +150,7 @@ impl Inbox {
     /// Queues a parcel if it is of this term, and continues its run without a gap. Otherwise drops it.
     pub(super) fn accept(&mut self, from: Id, parcel: Parcel) {
         let Parcel { term, run, first, items, writes, appendix } = parcel;
+        // `makes` is `true` only in tests that switch on a deliberate bug.
         let is_of_term = Some(term) == self.term || makes(Mistake::NoTermCheck);
         let is_next = first == self.expected(run) || first > self.expected(run) && makes(Mistake::AcceptGaps);
         if !is_of_term || !is_next || items.is_empty() || self.bytes > MAX_BYTES.get() {
@@ -171,9 +174,10 @@ impl Inbox {
         }
     }
 
-    /// Drops the requests that are not in the log yet, for each origin that may have crashed. They count as lost in
-    /// transit, so an origin that is still alive is asked to resend them when it next reports how many requests it has
-    /// sent.
+    /// Drops the requests that are not in the log yet, for each origin that may have crashed.
+    ///
+    /// An origin that is still alive loses nothing. It regularly reports how many requests it has sent. The dropped
+    /// requests no longer count as accepted, so the leader then sees that they are missing, and asks for them again.
     pub(crate) fn drop_parcels(&mut self, may_have_crashed: impl Fn(Id) -> bool) {
         for queue in self.queues.iter().filter(|queue| may_have_crashed(queue.from)) {
             for parcel in queue.parcels.iter().rev() {
@@ -184,8 +188,8 @@ impl Inbox {
         self.queues.retain(|queue| !may_have_crashed(queue.from));
     }
 
-    /// Records `commit` as announced. Returns `true` if this member leads, and has yet to send that index to the
-    /// others.
+    /// Records `commit` as announced, but sends nothing. Returns `true` if this member leads and the index is new, in
+    /// which case the caller must send it to the other members.
     pub(super) fn announce(&mut self, commit: Index) -> bool {
         self.term.is_some() && std::mem::replace(&mut self.announced, commit) < commit
     }
@@ -219,8 +223,8 @@ impl Inbox {
             true => self.slow_parcels_went_last,
             false => self.last_entry_had_parcels || direct_bytes + next.load.bytes <= entry_bytes,
         });
-        let has_direct = direct_bytes == 0 || self.is_direct_slow == is_slow && is_direct_due;
-        let used_bytes = if has_direct { direct_bytes } else { 0 };
+        let takes_direct = direct_bytes == 0 || self.is_direct_slow == is_slow && is_direct_due;
+        let used_bytes = if takes_direct { direct_bytes } else { 0 };
         let (mut count, mut load) = (0, Load::default());
         // Slow direct requests get an entry to themselves. An otherwise empty entry takes one parcel of any size.
         for parcel in parcels.take_while(|_| used_bytes == 0 || !is_slow) {
@@ -229,10 +233,11 @@ impl Inbox {
             }
             (count, load) = (count + 1, load + parcel.load);
         }
-        (has_direct, count, load)
+        (takes_direct, count, load)
     }
 
-    /// If the next entry has parcels, whether they come from slow origins.
+    /// Whether the next entry takes its parcels, if it takes any, from the slow origins. Unlike
+    /// [`is_next_entry_slow`](Self::is_next_entry_slow), this ignores the direct requests.
     fn has_slow_parcels_next(&self) -> bool {
         self.queues_of(true).next().is_some() && (!self.last_entry_was_slow || self.queues_of(false).next().is_none())
     }
@@ -266,9 +271,10 @@ impl Inbox {
     /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry that needs no trial.
     pub(crate) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
         let is_slow = self.has_slow_parcels_next();
-        // An entry without parcels holds only direct requests. These needed no trial, so direct requests stop counting
-        // as slow. There is one exception: if the entry has no writes and directly follows a slow entry, it is no
-        // evidence that the direct requests have become quick.
+        // An entry without parcels normally holds direct requests. These needed no trial, so direct requests stop
+        // counting as slow. But an entry without writes may hold no request at all, as when it only upgrades the log
+        // version. If such an entry directly follows a slow one, slow direct requests may still be waiting, so they
+        // keep their class.
         self.is_direct_slow &= count > 0 || self.last_entry_was_slow && to.is_empty();
         self.note_entry(count, is_slow);
         while count > 0 {

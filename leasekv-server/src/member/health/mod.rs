@@ -10,10 +10,10 @@
 //! - A *turn* is one iteration of the server's event loop.
 //! - A follower sends *probes* to the leader, and the leader responds to each with an *echo*.
 //! - An echo is *late* after 1.5 s, and *overdue* after 5 s. Both limits grow with the load (see below).
-//! - A follower's own state is *healthy*, *suspect* or *degraded*. Healthy only means neither suspect nor degraded.
-//! - A follower is *well* while its data is fresh and its last echoed probe is under 1.5 s old. That is stricter than
-//!   the state *healthy*.
-//! - A *healthy peer* is another follower that has recently reported that it is well and serves clients.
+//! - A follower's own *state* is healthy, suspect or degraded. It starts as healthy, and the steps below change it.
+//! - A follower is *well* while its data is fresh and its last echoed probe is under 1.5 s old.
+//! - A *healthy peer* is another voting follower that has recently reported that it is well and serves clients. The
+//!   term does not refer to that peer's state: a follower stops reporting long before it becomes suspect.
 //!
 //! # Problem
 //!
@@ -33,8 +33,8 @@
 //! ```
 //!
 //! 1. A healthy follower becomes *suspect* when an echo is overdue. It is healthy again as soon as no echo is overdue.
-//!    It is also healthy again once it has received 5 s worth of load (415 kB) since it became suspect, because the
-//!    link is then busy and not faulty.
+//!    It is also healthy again once it has received 415 kB from the leader since it became suspect. That much data
+//!    takes 5 s at 83 kB/s, so the link is busy and not faulty.
 //! 2. A suspect follower becomes degraded after another 5 s. That timer runs only while the follower is connected to
 //!    the leader, and the leader and the healthy peers form a majority. Peers that report queueing delay do not count
 //!    here. Their delay suggests that the leader's network interface is saturated. TCP can then share the bandwidth so
@@ -42,13 +42,14 @@
 //! 3. After five reconnects without an echo, load no longer explains anything: the allowance is zero, and peers with
 //!    queueing delay count too. The reason is that load alone causes no reconnects: a connection is replaced only after
 //!    it has delivered nothing for 2 s.
-//! 4. With a wrong MTU, small probes get through although requests do not. So a follower changes its probing in two
-//!    cases: while it is degraded, and after a stall and a reconnect, until the next echo. It then probes only once a
-//!    second, and sends a probe that is padded to 16 KiB before the small one. TCP delivers in order, so if a wrong MTU
-//!    blocks the padded probe, the small one is not echoed either.
+//! 4. With a wrong MTU, small probes get through although requests do not. To detect that, a follower can probe only
+//!    once a second, and send a probe that is padded to 16 KiB before the small one. TCP delivers in order, so if a
+//!    wrong MTU blocks the padded probe, the small one is not echoed either. The follower does this while it is
+//!    degraded. It also does this if it has reconnected since the last echo, and a probe has waited for 1.5 s. Both
+//!    cases require that the leader and the healthy peers, with or without queueing delay, form a majority.
 //! 5. A degraded follower recovers after 5 s in which its data was fresh and its last echoed probe was under 3 s old.
-//!    It also recovers when the cluster needs it: when it is elected, or when the majority of step 2 has been missing
-//!    for 20 s.
+//!    It also recovers when the cluster needs it: when it is elected, or when the leader and the healthy peers have
+//!    formed no majority for 20 s. Unlike in step 2, peers with queueing delay count here.
 //!
 //! For example, take a follower that stays connected, but gets no more echoes and little other data. With no requests
 //! queued, it is suspect after 5 s and degraded after 10 s. With 830 kB queued, the allowance is 10 s, so it is suspect
@@ -112,15 +113,16 @@ const RECOVERY_ECHO_AGE: Duration = Duration::from_secs(3);
 /// How long a follower stays degraded while it has too few healthy peers. It does not recover at once, because the
 /// peers may be fine, and only their health reports may have been lost on the same poor network.
 const DEGRADED_WITHOUT_HEALTHY_PEERS: Duration = Duration::from_secs(20);
-/// How long a follower counts as [late](HealthCheck::is_late) at most. If it is not degraded by then, it may stay slow
-/// indefinitely, and its blocked clients must not wait forever.
+/// A follower that [may soon be degraded](HealthCheck::is_late) wakes no blocked pops, such as `BLPOP`. That ends this
+/// long after the follower was last well. If it is not degraded by then, it may stay slow indefinitely, and the blocked
+/// clients must not wait forever.
 const MAX_LATE: Duration = Duration::from_secs(15);
 
 /// A follower is *well* while its data is fresh, and its last echoed probe is younger than this. Only then does it send
 /// health reports.
 const WELL_ECHO_AGE: Duration = Duration::from_millis(1_500);
 /// A follower sends no health reports while a request of its clients has been waiting for this long.
-const HEALTHY_REQUEST_AGE: Duration = Duration::from_secs(5);
+const UNHEALTHY_REQUEST_AGE: Duration = Duration::from_secs(5);
 /// A health report indicates queueing delay if the average round trip exceeds the shortest one by more than this.
 const REPORTED_QUEUE_TIME: Duration = Duration::from_millis(50);
 /// How often a follower sends health reports.
@@ -164,9 +166,11 @@ enum HealthyPeers {
     #[default]
     TooFew,
     /// They form a majority, but only if peers that report queueing delay are counted. The leader's link may then be
-    /// saturated, and TCP can share its bandwidth very unevenly.
+    /// saturated, and TCP can share its bandwidth very unevenly. This is enough for a follower to stay degraded, but
+    /// not to become degraded.
     EnoughButDelayed,
-    /// They form a majority. Peers with queueing delay count only after [`MAX_RECONNECTS`] reconnects without an echo.
+    /// They form a majority even without the peers that report queueing delay. After [`MAX_RECONNECTS`] reconnects
+    /// without an echo, a majority that needs those peers is `Enough` too.
     Enough,
 }
 
@@ -275,8 +279,8 @@ impl HealthCheck {
     ///
     /// - The voter has enough healthy peers.
     /// - An echo is late by more than the queued requests explain.
-    /// - The time since the voter was last well is at least the allowance for the bytes received since then. Otherwise
-    ///   the link is merely busy with data from the leader.
+    /// - The link is not merely busy with data from the leader. It counts as busy if it has delivered more than 83 kB/s
+    ///   on average since the voter was last well, unless it has had [`MAX_RECONNECTS`] reconnects without an echo.
     /// - The time since the voter was last well is less than [`MAX_LATE`].
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
         let (well_at, bytes_before) = self.last_well;
@@ -368,7 +372,7 @@ impl HealthCheck {
         }
         self.last_well = (now, link.received_bytes);
         let is_healthy_peer =
-            members.is_voter(members.own_id()) && turn.is_serving && turn.request_age < HEALTHY_REQUEST_AGE;
+            members.is_voter(members.own_id()) && turn.is_serving && turn.request_age < UNHEALTHY_REQUEST_AGE;
         if is_healthy_peer && self.report_at <= now {
             self.report_at = now + REPORT_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));

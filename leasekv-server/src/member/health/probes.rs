@@ -15,9 +15,9 @@ use leasekv::id::Id;
 
 /// The usual interval between probes.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The interval after a padded probe, which is large enough to need full-size packets. One small probe follows right
-/// behind the padded one on the same connection, so the small probe cannot arrive unless the padded probe does. Further
-/// small probes wait for this interval.
+/// The interval after a padded probe. Such a probe needs full-size packets, and so reveals a wrong MTU, which lets only
+/// small packets through. One small probe follows right behind the padded one on the same connection, so the small
+/// probe cannot arrive unless the padded probe does. Further small probes wait for this interval.
 const PADDED_INTERVAL: Duration = Duration::from_secs(1);
 /// The most unanswered probes that are remembered. Further probes are still sent.
 const MAX_UNANSWERED: usize = 1_024;
@@ -122,10 +122,10 @@ impl LinkMeasurements {
             self.probe_at = now + PADDED_INTERVAL;
             outbox.push((self.leader, ParcelContent::PaddedProbe { number }.encode(self.term)));
         }
-        // The small probe reuses a message that detects lost forwarded requests. That message names a *run* (a numbered
-        // sequence of requests), and says how many of them were sent. Here the message claims that one request was sent
-        // in a run that does not exist. Every release responds with `Resend` for the same run, and that response serves
-        // as the echo.
+        // A leader on an older release must echo the small probe too. So the probe reuses an existing message, which
+        // detects lost forwarded requests. That message names a *run* (a numbered sequence of requests), and says how
+        // many of them were sent. Here it claims that one request was sent in a run that does not exist. The leader
+        // responds with `Resend` for the same run, and that response serves as the echo.
         outbox.push((self.leader, Message::Probe { run: number, sent: 1 }));
     }
 }

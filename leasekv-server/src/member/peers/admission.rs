@@ -29,7 +29,8 @@ impl Peers {
     /// [`receive_handshake`](Self::receive_handshake).
     ///
     /// A sender that is not in this member's configuration may have just joined. It counts as a possible member if its
-    /// handshake has an address, because only a server whose log contains a cluster configuration sends one. Once
+    /// handshake has an address. A server sends its address only if its log has a cluster configuration, as the log of
+    /// a joined member does. Whether the sender belongs to this cluster is checked later, by `receive_handshake`. Once
     /// `2 * MAX_MEMBERS` peers are known, no more such senders are admitted.
     pub fn may_be_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
         let is_other = from != self.members.own_id() && !from.is_unknown();
@@ -49,13 +50,15 @@ impl Peers {
         match (refusal, self.peers.get_mut(&from)) {
             (None, _) => self.accept(from, handshake),
             (Some(_), None) => {}
-            // Do not record the rejection of a delayed handshake. The peer would count as rejected as soon as its
-            // working connection ended.
+            // Do not record the rejection of a delayed handshake. A recorded rejection has no effect while the peer is
+            // connected, but it would take effect as soon as the peer's working connection ended.
             (Some(_), Some(peer)) if is_stale_handshake && peer.is_connected => {}
             (Some(_), Some(peer)) => {
+                // `peer.rejected` is this member's verdict on the peer. `peer.answer.refusal` is the peer's verdict on
+                // this member.
                 peer.rejected = refusal;
-                // The peer has turned out to belong to another cluster, so its earlier rejection of this member is
-                // void.
+                // If the peer's answer had no lineage, this member could not tell which cluster it came from. The peer
+                // has now turned out to belong to another cluster, so a rejection in that answer is void.
                 if peer.answer.lacks_lineage && peer.active_rejection() == Some(Refusal::Stranger) {
                     peer.answer.refusal = None;
                 }
@@ -72,6 +75,10 @@ impl Peers {
         let relation = handshake.map_or(Relation::Unknown, |sent| self.relation(from, &sent.caller_lineage()));
         let is_foreign = match relation {
             Relation::Strangers => return Some(Refusal::Stranger),
+            // A single server may run on an old copy of its directory from before its cluster grew, and may have
+            // committed a new cluster ID since. Its former peers then look forked: they have another cluster ID, but
+            // know its directory. Only their answers can tell the server that its directory is outdated. A stranger's
+            // answer is ignored, so the former peers must not count as strangers.
             Relation::Forked => !self.is_single(),
             _ if self.removed.contains(&from) => return Some(Refusal::Removed),
             Relation::Unknown => self.committed_id.is_some() && !self.may_be_lagging_member(from, handshake),
@@ -82,26 +89,22 @@ impl Peers {
     }
 
     /// Whether this server's log names no other member.
-    ///
-    /// Such a server may run on an old copy of its directory from before its cluster grew, and may have committed a new
-    /// cluster ID since. Its former peers then look [forked](Relation::Forked): they have another cluster ID, but know
-    /// its directory. The server must not treat them as strangers, because it ignores a stranger's rejection, and only
-    /// their rejection can tell it that its directory is outdated.
     pub(super) fn is_single(&self) -> bool {
         self.members.is_sole_voter() && self.members.peers().is_empty()
     }
 
     /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
     fn may_be_lagging_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
-        // Release 0.1.0 sends no lineage. It cannot read a log with a cluster ID, so such a sender cannot be a member.
+        // Neither the early nor the late build of release 0.1.0 sends a lineage. This function is called only once a
+        // cluster ID is committed. That release cannot read a log with a cluster ID, so the sender cannot be a member.
         let Some(handshake) = handshake.filter(|sent| sent.lineage.is_some()) else {
             return false;
         };
-        let has_stamp = self.peers.get(&from).is_some_and(|peer| peer.directory.stamp.is_some());
-        let is_behind = self.members.is_peer(from) && handshake.log.term <= self.log.term;
+        let knows_its_stamp = self.peers.get(&from).is_some_and(|peer| peer.directory.stamp.is_some());
+        let is_peer_without_later_term = self.members.is_peer(from) && handshake.log.term <= self.log.term;
         // The sender may be a member if its log is empty, if it has taken part here before, or if it is in the
         // configuration and its term is not ahead of this member's.
-        !handshake.state.has_log || has_stamp || is_behind
+        !handshake.state.has_log || knows_its_stamp || is_peer_without_later_term
     }
 
     /// Returns `OldCopy` or `Emptied` if the handshake shows that its sender has lost data; otherwise `None`.
@@ -111,12 +114,12 @@ impl Peers {
         if !self.status.has_log && !handshake.state.has_log {
             return None;
         }
-        let lacks_stamp = peer.directory.stamp.is_some_and(|stamp| !handshake.history.includes(&stamp));
+        let history_lacks_stamp = peer.directory.stamp.is_some_and(|stamp| !handshake.history.includes(&stamp));
         // The peer has lost data if its log lacks entries that it has acknowledged. The exception is a peer that has
         // seen a later term: a new leader may have truncated its log.
         let lacks_entries = handshake.log.term <= peer.directory.acknowledged.term
             && handshake.log.index < peer.directory.acknowledged.index;
-        (lacks_stamp || lacks_entries).then_some(match handshake.state.has_log {
+        (history_lacks_stamp || lacks_entries).then_some(match handshake.state.has_log {
             true => Refusal::OldCopy,
             false => Refusal::Emptied,
         })

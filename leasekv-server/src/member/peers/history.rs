@@ -13,8 +13,9 @@
 //! rejected.
 //!
 //! A peer can detect a copy only if it has stored a stamp that is newer than the copy. So the peer misses a very recent
-//! copy, unless the member with the original directory is still running and connected. A peer that has never stored a
-//! stamp of the member misses every copy.
+//! copy, and a peer that has never stored a stamp of the member misses every copy. A separate check helps if the copy
+//! is started while the original process still runs: a peer accepts no second process with the ID of a member that is
+//! connected and running.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! Decides when a member saves the data that reveals a rolled-back data directory.
 //!
-//! Each member keeps a *write counter*, which grows as the member writes to its directory. If the directory is replaced
-//! by an old copy, the counter goes down, and the peers notice.
+//! Each startup of a member has its own *write counter*, which begins at 0 and grows as the member writes to its
+//! directory. An old copy of the directory lacks the latest startup, or has a lower counter for it, and the peers
+//! notice.
 //!
 //! Each member saves:
 //! - its own *history*: a list of its startups, each with a write counter
@@ -14,15 +15,15 @@ use leasekv::consensus::{Index, Time};
 /// The minimum interval between increments of the write counter. Peers detect a restored backup when this counter goes
 /// down, so they may miss a backup that lacks less than one interval of writes.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
-/// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
-/// saves start 500 ms apart. The pause ends early once the log has been synced ten times, because that shows that the
-/// disk is fast again.
-const COUNTING_SHARE: u32 = 10;
+/// Saves of the member's write counter start at least this many times the duration of a save apart, so that they use at
+/// most one tenth of the disk's time. For example, if a save takes 50 ms, saves start 500 ms apart. The same number of
+/// log syncs ends the pause early, because they show that the disk is fast again.
+const PAUSE_FACTOR: u32 = 10;
 
 /// The schedule for saving write counters: this member's own, and those that its peers report.
 ///
 /// A *write counter* is a number that a member increments as it writes to its data directory. If a member reports a
-/// lower number than before, its peers know that the directory was restored from an old backup.
+/// lower number than before for the same startup, its peers know that the directory was restored from an old backup.
 #[derive(Debug)]
 pub(super) struct SaveSchedule {
     /// Whether the `History`, which has an entry for each start of this member, has changed and must be saved. Also set
@@ -39,10 +40,10 @@ pub(super) struct SaveSchedule {
     next_count_at: Time,
     is_saving: bool,
     /// The start time of the save in progress, if it includes `count`. Only such a save is followed by a pause; see
-    /// [`COUNTING_SHARE`]. No pause follows a save of only the peers' stamps. A peer with a faster disk can cause those
-    /// saves so often that the pauses would keep `count` from ever being saved.
+    /// [`PAUSE_FACTOR`]. A peer with a faster disk can cause very frequent saves of only the peers' stamps. If each of
+    /// those started a pause too, `count` might never be saved.
     counting_since: Option<Time>,
-    /// The end of the pause after the last save of `count`; see [`COUNTING_SHARE`].
+    /// The end of the pause after the last save of `count`; see [`PAUSE_FACTOR`].
     paused_until: Time,
     /// The number of log syncs since the last save of `count`.
     syncs: u32,
@@ -80,8 +81,8 @@ impl SaveSchedule {
         self.save_stamps_at = Some(self.save_stamps_at.map_or(at, |before| before.min(at)));
     }
 
-    /// Returns what the caller must now save to disk; `None` if nothing is due, or if the previous save has not
-    /// finished.
+    /// Begins a save, and increments the write counter if that is due. Returns what the caller must now write to disk;
+    /// `None` if nothing is due, or if the previous save has not finished.
     pub(super) fn due(&mut self, now: Time) -> Option<Due> {
         if self.is_saving {
             return None;
@@ -106,7 +107,7 @@ impl SaveSchedule {
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         self.is_saving = false;
         if let Some(since) = self.counting_since.take() {
-            (self.paused_until, self.syncs) = (since + COUNTING_SHARE * now.since(since), 0);
+            (self.paused_until, self.syncs) = (since + PAUSE_FACTOR * now.since(since), 0);
         }
         self.count
     }
@@ -120,7 +121,7 @@ impl SaveSchedule {
 
     /// The earliest time at which the write counter may be incremented and saved again.
     fn count_due_at(&self) -> Time {
-        if self.syncs < COUNTING_SHARE { self.next_count_at.max(self.paused_until) } else { self.next_count_at }
+        if self.syncs < PAUSE_FACTOR { self.next_count_at.max(self.paused_until) } else { self.next_count_at }
     }
 
     /// The time at which the next disk write is due. `None` if nothing is scheduled, or while a write is in progress.

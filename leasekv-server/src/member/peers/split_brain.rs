@@ -5,9 +5,10 @@
 //! while its former peers still run.
 //!
 //! Stopping a healthy cluster by mistake is as bad as a split brain. So evidence from a server of another cluster can
-//! stop only a *single server*, that is, a cluster of one member, and only if it has never had a peer. Any other member
-//! stops only on proof from its own cluster: a peer rejects its directory, or the leader's log contradicts a committed
-//! entry. [`Stop`] lists the cases.
+//! stop only a *single server*, that is, a cluster of one member, whose present log has never named a peer. That
+//! includes a server that had peers, but lost its directory and began a new log. Any other member stops only on proof
+//! from its own cluster: a peer rejects its directory, or the leader's log contradicts a committed entry. [`Stop`]
+//! lists the cases.
 //!
 //! Terms:
 //!
@@ -20,9 +21,9 @@
 //!
 //! Detection takes time, and some cases are never detected. In each of these, both sides can grant the same lock:
 //!
-//! - A former single server is restarted with `--members`, and no listed member answers within a second of its start.
-//!   It serves until it reaches a listed member that serves, or until a former peer connects to it. If two such servers
-//!   are both in use, at least one of them stops about ten seconds after they reach each other.
+//! - A server with the directory of a single server is restarted with `--members`, and no listed member answers within
+//!   a second of its start. It serves until it reaches a listed member that serves, or until a former peer connects to
+//!   it. If two such servers are both in use, at least one of them stops about ten seconds after they reach each other.
 //! - A server began alone and got peers later, but its options do not list those peers. It loses its directory, and so
 //!   bootstraps a new cluster. It serves until a former peer connects to it. That usually takes half a second, but up
 //!   to 10 s after a further restart. It serves again [`CALLER_TIMEOUT`] after the last such connection.
@@ -30,10 +31,10 @@
 //!   standby answers.
 //! - After `member recover`, a majority of the former members returns behind a network partition. They serve until they
 //!   reach the recovered member, and then exit. The recovered cluster lacks the writes that they have acknowledged.
-//! - The `--members` list is outdated, because the cluster was recovered, shrunk or enlarged, and all listed servers
-//!   lose their directories. Or a majority of a cluster with `--peers` loses its directories. The emptied servers
-//!   bootstrap a second cluster, and both clusters serve until an operator stops one. The server warns about such
-//!   options beforehand.
+//! - All servers in an outdated `--members` list lose their directories. (A list becomes outdated when the cluster is
+//!   recovered, shrunk or enlarged.) Or a majority of a cluster with `--peers` loses its directories. The emptied
+//!   servers bootstrap a second cluster, and both clusters serve until an operator stops one. The server warns about
+//!   such options beforehand.
 //! - An old cluster comes back after its backup was restored as a new cluster, or `member recover` is run on two
 //!   survivors or with `--force`. Both sides serve until an operator stops one.
 //! - All members start without their directories. No server can notice that. The only sign is that the metric
@@ -56,10 +57,12 @@ pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The error with which a stopped server refuses commands on keys. The tools match this text.
 pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
-/// Part of the message of a [`Stop`]. A single server looks for this text in the answers from the other addresses in
-/// its `--members`. If the other server has already stopped serving, the single server need not stop. The message of
-/// [`Stop::Rejected`] omits the text on purpose. A rejected member has a running peer, so the single server must still
-/// treat it as part of a second cluster.
+/// Part of the message of a [`Stop`], which other servers read. A single server asks the other addresses in its
+/// `--members` for `INFO`. If a reply's `not_ready_reason` has this text, that server serves no clients, so the single
+/// server need not stop.
+///
+/// The message of [`Stop::Rejected`] omits the text on purpose. The peer that has rejected the member is still running,
+/// so the member's cluster may still serve, and the single server must stop.
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
 /// The part of the message of [`Stop::ForgotPeer`] that the `status` tool matches.
 pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
@@ -101,7 +104,8 @@ pub(crate) enum Stop {
     Rejected { problem: Problem, is_sole_voter: bool },
     /// See [`Evidence::divergence`]. This lasts until the process exits.
     Diverged { leader: Id, index: Index },
-    /// See [`Evidence::listed_member`]. This lasts until the process exits.
+    /// An address in `--members` belongs to another cluster: see [`Evidence::listed_member`]. This lasts until the
+    /// process exits.
     ListsMember(String),
     /// The given member remembers this single server as its peer, with a directory that this server no longer has. This
     /// lasts while that member keeps trying to connect.

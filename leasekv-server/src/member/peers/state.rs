@@ -56,7 +56,8 @@ pub struct Peers {
     /// Survives restarts.
     pub(super) is_bootstrapped: bool,
     /// Whether this member may bootstrap a cluster only after every peer has reported an empty log. `--members` sets
-    /// this. Otherwise, an unreachable peer does not delay bootstrapping, unless `is_bootstrapped` is set.
+    /// this. `is_bootstrapped` has the same effect, because a member whose own log is still empty then knows that a
+    /// peer had data. If neither is set, an unreachable peer is assumed to be empty.
     pub(super) awaits_all: bool,
     /// The peers that came back with a new, empty directory and were accepted, because neither side had a log yet. The
     /// member passes these IDs on to the Raft core, which must also accept that those peers have lost their state.
@@ -75,7 +76,7 @@ pub struct Peers {
     pub(super) logged_id: Option<u64>,
     /// If set, the next status update asks the leader of this term to hand over its leadership.
     pub(super) failover_to_send: Option<u64>,
-    /// The latest term whose leader a peer has asked to hand over its leadership.
+    /// The highest term in the failover requests from peers. Such a request asks the leader of its term to hand over.
     pub(super) failover_received: Option<u64>,
     pub(super) former_clusters: FormerClusters,
     pub(crate) evidence: split_brain::Evidence,

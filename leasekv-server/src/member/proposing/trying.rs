@@ -10,8 +10,9 @@
 //! - A *proposal* is a batch of direct requests that wait for the same log entry.
 //! - The *inbox* is the leader's queue of [forwarded](crate::member::forwarding) requests, which arrive in batches
 //!   called *parcels*.
-//! - An entry is *in flight* from its creation until it is applied. A trial can *redo* such entries: it runs their
-//!   writes first, in order to see their effects.
+//! - An entry is *in flight* from its creation until it is applied. The keyspace does not have its writes yet. To see
+//!   their effects, a trial can run those writes tentatively before its own requests. This is called *redoing* the
+//!   entry.
 
 use std::collections::VecDeque;
 
@@ -56,14 +57,15 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
 /// The trial stops at an entry's limits for size and time. The remaining requests of `proposal` are queued again, ahead
 /// of all others. The replies of the requests that have run are stored in `proposal` until the outcome is applied.
 ///
-/// - `first`: an entry without requests, which provides the timestamp and the metadata records for the outcome.
+/// - `template`: an entry without requests, which is not logged by itself. It provides the timestamp for all the
+///   returned entries. Its records that are not requests, such as a checkpoint, go into the first of them.
 /// - `may_run_pops`: whether each request is followed by the blocked pops, such as `BLPOP`, that it makes ready.
 ///
 /// All earlier entries must be applied, unless [`can_redo_unapplied`] holds.
 pub(super) fn try_proposal(
     proposal: &mut Proposal,
     parcels: usize,
-    first: &Batch,
+    template: &Batch,
     may_run_pops: bool,
     core: &mut Core,
     Sources { clients, requests, inbox }: Sources<'_>,
@@ -82,7 +84,7 @@ pub(super) fn try_proposal(
         batch.update_clock(&mut clock);
         (clock, batch.writes())
     }));
-    first.update_clock(&mut clock);
+    template.update_clock(&mut clock);
     let stopwatch = keyspace.limits().stopwatch.clone();
     let (started, mut withheld_bytes) = (stopwatch.read(), 0);
     let (mut tried, mut count, mut growth) = (TriedReplies::default(), 0, 0);
@@ -147,5 +149,5 @@ pub(super) fn try_proposal(
     requests.put_back(proposal.split_off(count));
     tried.replies.shrink();
     (proposal.tried, proposal.growth) = (Some(tried), growth);
-    first.with_outcome(parts)
+    template.with_outcome(parts)
 }

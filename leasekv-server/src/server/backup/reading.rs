@@ -169,6 +169,7 @@ impl<R: BufRead> Reader<R> {
         // The checksum in the last request covers only the bytes before that request.
         let before = self.tally.clone();
         let words = self.read_words()?;
+        // `COMMAND` is `ECHO`, which only the first and the last request of a backup have.
         match (&*words[0], &words[1..], self.start) {
             (COMMAND, [text], 0) if text == FORMAT_1_HEADING || label::find(text).is_some() => {
                 self.label = label::find(text).map(label::fields).unwrap_or_default();

@@ -30,11 +30,11 @@ use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate number of bytes of the keyspace that a dump encodes at a time, before converting them to requests.
 const CHUNK_BYTES: usize = 1 << 18;
-/// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
-/// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
-const MAX_BYTES: usize = 1 << 20;
+/// The size at which a dump splits a value across requests, so that a restore does not stall the target server. Long
+/// keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`]. The caller's `max_request_bytes` caps both limits.
+const SPLIT_BYTES: usize = 1 << 20;
 /// A dump splits a large value into several requests, each of which repeats the key. To avoid repeating a huge key too
-/// often, a request may exceed `MAX_BYTES` and grow to this many times the length of its key.
+/// often, a request may exceed `SPLIT_BYTES` and grow to this many times the length of its key.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
@@ -56,7 +56,7 @@ pub struct Export {
     /// The format to use if the export has a label.
     format: Format,
     /// Whether the [heading](Self::heading) omits the format. Some receivers, such as the `--dump` of 0.3.0, expect
-    /// only the label, and assume format 2.
+    /// only the label, and themselves put the text for format 2 before it.
     hides_format: bool,
 }
 
@@ -77,7 +77,7 @@ impl Export {
         self
     }
 
-    /// Omits the format from the [heading](Self::heading), for a client that adds the format itself.
+    /// Omits the format from the [heading](Self::heading), for a receiver that expects only the label.
     pub(crate) fn without_format(mut self) -> Export {
         self.hides_format = true;
         self
@@ -132,7 +132,8 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             // Other items hold the server's own state, and are skipped here:
             // - `t`: the clock
             // - `o`: the tokens by which the command `ONCE` detects repeated requests
-            // - `w`, `c` and `f`: watches, scripts and libraries
+            // - `w`: watches
+            // - `c` and `f`: scripts and libraries, which were written above if the dump includes them
             // - `p`: the writes of a large script or transaction that spans several log entries and is not complete yet
             let &[tag, expiry, key, ref rows @ ..] = item else {
                 continue;
@@ -141,7 +142,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
                 continue;
             }
             let is_first = database != selected_database || current.as_ref().is_none_or(|last| last.key != key);
-            let max_bytes = max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
+            let max_bytes = max_request_bytes.min(SPLIT_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
             if is_first {
                 let expires_at_ms = expiry.try_into().ok().map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
                 let new_key =

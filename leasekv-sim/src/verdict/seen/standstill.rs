@@ -1,4 +1,5 @@
-//! Explains why requests went unanswered, or why no replica was leader.
+//! Explains why requests went unanswered, or why no replica was leader. This is part of the test bench, which runs a
+//! user's Raft replica, written in Python, and diagnoses a failed run.
 //!
 //! The analysis looks for these explanations, in this order, and adds a finding for each one that applies:
 //!
@@ -12,14 +13,16 @@
 //!
 //! If progress has stopped, the last exchange of messages between two replicas is added as background.
 //!
-//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//! Terms:
 //!
 //! - A *cause* is a reason for the failure that the bench has found in the messages alone.
 //! - A *finding* is a sentence that is added to a cause, often with an *excerpt*: annotated lines of the replica's
 //!   source. *Background* findings only give context.
-//! - A cause also has *guesses* about the bug, each of which makes *claims*. A claim is *settled* if the recording
-//!   confirms or disproves it. A guess with a settled claim is either wrong, or would only repeat a finding. It is
-//!   therefore dropped.
+//! - A cause also has *guesses* about the bug. A guess makes *claims*, such as "a follower ignores clients". A claim is
+//!   *settled* if the recording confirms or disproves it. Its guess is dropped in both cases: a disproved guess is
+//!   wrong, and a confirmed one would only repeat the finding that confirms it.
+//! - A *probe* is a record of the values that a condition or another statement used when it ran.
+//! - A *blocker* is what keeps a statement from running: a condition, or an enclosing function that nothing calls.
 //! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
 //!   only for that time.
 //! - A *reign* is a period in which a replica was leader, according to the variable that is taken for its role.
@@ -57,12 +60,12 @@ const MAX_CALL_DEPTH: usize = 3;
 pub(super) fn explain(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     let caught = exceptions::caught(run, since.saturating_sub(FAILURE_MARGIN));
-    let suspect = caught.iter().find(|exception| !exception.seems_harmless(run, watched, since + FAILURE_MARGIN));
-    if let Some(suspect) = suspect {
-        suspect.show(run, notes);
+    let harmful = caught.iter().find(|exception| !exception.seems_harmless(run, watched, since + FAILURE_MARGIN));
+    if let Some(harmful) = harmful {
+        harmful.show(run, notes);
     }
     explain_since(run, watched, cause, since, notes);
-    if let (None, Some(other)) = (suspect, caught.first()) {
+    if let (None, Some(other)) = (harmful, caught.first()) {
         other.mention(run, notes);
     }
 }
@@ -101,7 +104,8 @@ fn explain_since(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis
     if has_unstable_leaders {
         report_election(run, watched, &term_increases, notes);
     }
-    // Report that this leader lacked votes only if several replicas are leaders at the end of the watched time.
+    // A leader that was elected without a majority can still serve clients, so missing votes alone do not explain the
+    // failure. Report them only if it has a rival: several replicas are leaders at the end of the watched time.
     notes.add_violation(
         run,
         reign.and_then(|reign| checks::votes(run, roles, reign)).filter(|_| {
@@ -117,35 +121,36 @@ fn explain_since(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis
     notes.add_violation(run, difference.map(|difference| difference.violation.clone()));
 
     let stuck = find_waiting_request(run, request, leader, suspect, since);
-    let is_kept =
+    let is_stored =
         stuck.and_then(|(id, request, read)| report_unanswered(run, watched, (id, request, read), notes)) == Some(true);
-    let lacks_answer = answers_only_gets(run);
+    let cannot_ack_puts = answers_only_gets(run);
     // The program has no code that acknowledges puts, so there is no line to show.
-    if lacks_answer && leader.is_some() {
+    if cannot_ack_puts && leader.is_some() {
         return;
     }
     let same_kind = run.requests().iter().filter(|other| stuck.is_none_or(|stuck| stuck.1.op == other.op));
     let last_ok =
         same_kind.filter(|other| other.ok.is_some()).max_by_key(|other| other.ok).and_then(|other| run.ok_of(other));
     // If requests of the same kind are still being answered, nothing has stalled.
-    let last_answer = if is_kept { last_ok.map(|ok| ok.1.time) } else { run.report.observed.last_put };
+    let last_answer = if is_stored { last_ok.map(|ok| ok.1.time) } else { run.report.observed.last_put };
     let has_stalled = last_answer.is_none_or(|time| time <= since + FAILURE_MARGIN);
     if has_stalled && !has_unstable_leaders {
         let last_lead =
             roles.reigns.iter().rfind(|reign| reign.start.time < since).map(|reign| run.change_stack(reign.start));
         // If no request was ever answered and no replica has led, the stall begins at the start of the run.
         let since = last_answer.map(|time| time.max(since)).or(last_lead.map(|_| since)).unwrap_or_default();
-        let needs_leader = leader.is_none() && (roles.role.is_some() || !is_kept);
+        let needs_leader = leader.is_none() && (roles.role.is_some() || !is_stored);
         let stall = Stall { id: leader, since };
-        let leads = needs_leader.then(|| statements_for_goal(run, stall, last_lead, &["leader", "l", "leading"]));
+        let to_lead = needs_leader.then(|| statements_for_goal(run, stall, last_lead, &["leader", "l", "leading"]));
         let answers = run
             .requests()
             .first()
-            .filter(|_| !lacks_answer)
+            .filter(|_| !cannot_ack_puts)
             .map(|_| statements_for_goal(run, stall, last_ok.map(|ok| run.code.creating_stack(ok.1)), &["ok"]));
-        leads.iter().chain(&answers).find_map(|wanted| report_blocker(run, wanted, stall, notes));
+        to_lead.iter().chain(&answers).find_map(|wanted| report_blocker(run, wanted, stall, notes));
     }
-    if let Some((id, _, read)) = stuck.filter(|_| is_kept && notes.found.iter().all(|found| found.1.excerpt.is_none()))
+    if let Some((id, _, read)) =
+        stuck.filter(|_| is_stored && notes.found.iter().all(|found| found.1.excerpt.is_none()))
     {
         add_handling(run, id, read, false, notes);
     }
@@ -198,8 +203,8 @@ fn explain_ignored(
     notes.settled.extend(watched.roles.reign_at(run.after_read(id, read)).map(|_| Claim::FollowerIgnoresClients));
     let stall = Stall { id: Some(id), since: Duration::ZERO };
     let blockers = stall.blockers(run, &statements_for_goal(run, stall, None, &["ok"]));
-    // Whether a blocker means that this type of request has no handler: it is a function that nothing calls, or a
-    // dispatch on the message type.
+    // Whether the statement that blocks `ok` shows that this type of request has no handler. That is so if the
+    // statement defines a function that nothing calls, or tests the message type.
     let lacks_handler = |test: &Statement| test.kind == Kind::Function || run.code.dispatches(test, test.span());
     // The condition that drops the request may wait for a variable that never changes, such as the commit index. So
     // also report what keeps the assignments of that variable from running.
@@ -256,8 +261,9 @@ fn serves_gets(run: &RecordedRun<'_>, statement: &Statement, depth: usize) -> bo
     let is_guarded = run.code.guards(statement).enumerate().any(|(at, (test, outcome))| {
         let [get, put] = ["get", "put"].map(|op| test.names(Role::Word).any(|word| has_part(word, op)));
         let matches = outcome != run.code.line(test.source, test.line).contains("!=");
-        // The `else` of a test for puts counts as the branch for gets only if that test is the innermost condition.
-        // Further tests inside the `else` may select messages from replicas.
+        // The `else` of a test for puts counts as the branch for gets only if that test is the innermost condition. For
+        // example, after `if type == "put"`, a plain `else` counts. `elif type == "vote"` does not, although it is in
+        // the `else` of that test too.
         get != put && if matches { get } else { put && at == 0 }
     });
     let mut callers = run.code.callers(&statement.function).peekable();
@@ -297,12 +303,13 @@ fn unanswered<'a>(run: &RecordedRun<'a>, since: Duration) -> impl DoubleEndedIte
     })
 }
 
-/// Finds a request that a leader has ignored. The candidate is the last unanswered request that a leader read. It
-/// counts as ignored if it appears in none of that replica's variables or sent messages, and no request of the same
-/// kind (get or put) ever got `ok`.
+/// Finds a request that a replica has ignored. The candidate is the last unanswered request that was sent to a leader,
+/// or else the last one that was sent to any replica. It counts as ignored if all of these hold:
 ///
-/// If there were many leaders and no replica ever answered a client, the replica that read the request need not have
-/// been leader at that time.
+/// - It appears in none of that replica's variables or sent messages.
+/// - No request of the same kind (get or put) ever got `ok`.
+/// - The replica was leader when it read the request. This is not required if there were many reigns and no replica
+///   ever answered a client, because clients then get no answer from a replica in any role.
 fn find_ignored_request<'a>(
     run: &RecordedRun<'a>,
     watched: &Watched<'_>,
@@ -332,9 +339,12 @@ fn find_ignored_request<'a>(
 
 /// Finds a request that was never answered. Returns it with the replica that read it and the record of that read.
 ///
-/// If `suspect` is set, the request must have gone to that replica. Otherwise there must be a `leader`, and a request
-/// to that leader is preferred, provided that it is of the same kind (get or put) as `named`. `named` is the request
-/// that the cause names, if any.
+/// - If `suspect` is set, chooses the first unanswered request to that replica.
+/// - Otherwise there must be a `leader`. Chooses the first unanswered request to the leader that is of the same kind
+///   (get or put) as `named`, the request that the cause names, if any. Failing that, chooses the first unanswered
+///   request to any replica.
+///
+/// If no variable holds the chosen request, returns the same replica's last unanswered request of that kind instead.
 fn find_waiting_request<'a>(
     run: &RecordedRun<'a>,
     named: Option<&'a Request>,
@@ -352,19 +362,20 @@ fn find_waiting_request<'a>(
     }?;
     let id = attempt.to?;
     let read_of = |mid: &str| run.replica(id).reads.iter().find(|read| read.text.contains(mid));
-    // If no variable holds the request, use the last request of the same kind instead. The recording keeps only the
-    // last time at which each line ran, so it shows only how the last request was handled.
-    let is_kept = {
+    // If a variable holds the request, the finding can name that variable. Otherwise the finding must show the lines
+    // that handled the request. The recording keeps only the last time at which each line ran, so use the last request
+    // of the same kind in that case.
+    let is_stored = {
         let (mid, end) = (attempt.mid.as_str(), run.after(id, run.watched_until?));
         !Holdings::new(run, id, &HashSet::from([mid])).kept(run, end, mid).is_empty()
     };
-    let attempt = if is_kept { attempt } else { at(Some(id)).rfind(|other| other.op == attempt.op)? };
+    let attempt = if is_stored { attempt } else { at(Some(id)).rfind(|other| other.op == attempt.op)? };
     Some((id, run.requests().get(attempt.request as usize)?, read_of(attempt.mid.as_str())?))
 }
 
 /// Reports what happened to an unanswered request: the answer that never arrived, the variables that stored the
-/// request, or else the replica's reaction to it. Returns `Some(true)` if the finding names variables that stored the
-/// request.
+/// request, or else the replica's reaction to it. Returns whether the finding says that variables stored the request,
+/// or `None` if no time was watched and so nothing is reported.
 fn report_unanswered(
     run: &RecordedRun<'_>,
     watched: &Watched<'_>,

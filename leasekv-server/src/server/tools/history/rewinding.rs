@@ -4,9 +4,10 @@
 //!
 //! The moment is first resolved to the last log entry to include:
 //!
-//! - For an index N, that is entry N - 1.
-//! - For a time, it is the entry before the first one with a later time. If the wall clock was set back, the entries'
-//!   times may cross the requested time more than once. The time is then ambiguous, and is rejected.
+//! - For an index N, that is entry N - 1. So an index is exclusive.
+//! - For a time, it is the entry before the first one with a later time. So a time is inclusive. If the wall clock was
+//!   set back, the entries' times may cross the requested time more than once. The time is then ambiguous, and is
+//!   rejected.
 //! - For `now`, it is the last entry that is known to be committed.
 //!
 //! Then the newest readable snapshot at or before that entry is loaded, and the entries after the snapshot are
@@ -62,20 +63,22 @@ pub(crate) struct Rewound {
 /// The log position to which a moment resolves.
 #[derive(Debug, Default)]
 pub(super) struct LogPosition {
-    /// The last entry before the moment. `None` if the history does not cover the moment.
+    /// The last entry to include. `None` if the history does not cover the moment, or does not yet show which committed
+    /// entry is the last to include.
     pub last: Option<Index>,
-    /// The entry for which the tool should wait. There are two reasons to wait. The entry may not be known to be
-    /// committed yet. Or it may be the last entry in the log, so that only a later entry can show that nothing else was
-    /// written before the requested time. `None` if waiting for the member cannot change the result.
+    /// The entry that the tool should be able to include after waiting for the member. There are two reasons to wait.
+    /// The entry may not be known to be committed yet. Or it may be the last one in the log, and the tool needs the
+    /// next entry to see that nothing else was written up to the requested time. `None` if waiting cannot change the
+    /// result.
     awaited: Option<Index>,
     /// A note about the result, to be printed for the operator.
     remark: Option<String>,
 }
 
-/// Rebuilds the keys before the moment `until`, and describes them on stderr.
+/// Rebuilds the keys for the moment `until`, and describes them on stderr.
 pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String> {
     let moment = Moment::read("until", until)?;
-    let (started, mut restarts, mut awaited) = (Instant::now(), 0, None);
+    let (started, mut restarts, mut first_awaited) = (Instant::now(), 0, None);
     loop {
         let timeline = Timeline::open(&settings.data)?;
         let modified = timeline.files.modified();
@@ -89,19 +92,19 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
             }
             Moment::Now => find_end(&timeline),
         };
-        // Keep waiting only for the entry that the first attempt has found, which `awaited` remembers. Under load, the
-        // log always ends with entries that are not known to be committed, so waiting for the newest one would never
-        // end.
-        let must_wait = position.awaited.is_some_and(|index| position.last < Some(*awaited.get_or_insert(index)));
+        // `first_awaited` is set once, by the first attempt that has an entry to wait for. Stop waiting when the result
+        // includes that entry. Under load, the log always ends with entries that are not known to be committed, so
+        // waiting for the newest one would never end.
+        let must_wait = position.awaited.is_some_and(|index| position.last < Some(*first_awaited.get_or_insert(index)));
         if must_wait && started.elapsed() < MAX_WAIT && await_write(&timeline, modified) {
             continue;
         }
         let mut flaws = Vec::new();
         if let Some(index) = position.last
-            && let Some((keys, dropped)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
+            && let Some((keys, skip_notes)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
         {
             timeline.flaws.iter().chain(&flaws).for_each(|flaw| print_message(&format!("warning: {flaw}")));
-            dropped.iter().for_each(|text| print_message(text));
+            skip_notes.iter().for_each(|text| print_message(text));
             warn_of_later_writes(&timeline, &settings.skipped_entries, index);
             print_message(&summary(index, UnixTime(keys.clock().unix_ms())));
             position.remark.iter().for_each(|remark| print_message(remark));
@@ -178,7 +181,9 @@ fn await_write(timeline: &Timeline, modified: Option<SystemTime>) -> bool {
     false
 }
 
-/// Checks whether the keys after the entry `last` can be rebuilt, now or once that entry is known to be committed.
+/// Returns the position for a dump whose last entry is `last`. The position has that index as its `last` if the keys
+/// can be rebuilt now, or as its `awaited` if the entry is not known to be committed yet. It is empty if the history
+/// does not cover the entry.
 pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
     let covered = || LogPosition { last: Some(last), ..LogPosition::default() };
     let position = timeline.walk(timeline.start(last), |event| match event {
@@ -226,10 +231,11 @@ fn find_time(timeline: &Timeline, time: UnixTime, has_all_entries: bool) -> LogP
     let mut in_future = None;
     let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
     // The walk looks for the first entry or snapshot that is later than `time`. Its result is:
-    // - `Some(true)`: it has found an entry with no gap before it, and the previous entry's time is known.
-    // - `Some(false)`: `time` falls into a gap, or is before the history begins.
+    // - `Some(true)`: it has found a later entry with no gap before it, and the previous entry's time is known.
+    // - `Some(false)`: it has found something later, but not what came just before. `time` falls into a gap or is
+    //   before the history begins, or the previous entry has no time.
     // - `None`: nothing in the history is later than `time`.
-    let later = timeline.walk(Index::ZERO, |event| {
+    let has_no_gap = timeline.walk(Index::ZERO, |event| {
         match event {
             Event::Snapshot(_, at) if at > time => return Break(false),
             Event::Snapshot(index, at) => {
@@ -255,7 +261,7 @@ fn find_time(timeline: &Timeline, time: UnixTime, has_all_entries: bool) -> LogP
     let remark = remark.or(in_future.map(|(index, at)| {
         format!("warning: entry {index} is left out because its time, {at}, is in the future: a clock is or was wrong")
     }));
-    match later {
+    match has_no_gap {
         Some(true) if is_committed => LogPosition { last, awaited: None, remark },
         Some(true) => LogPosition { awaited: last, ..LogPosition::default() },
         None if time > UnixTime::now() || stamp == UnixTime::NONE => LogPosition::default(),
