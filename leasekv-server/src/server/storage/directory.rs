@@ -69,7 +69,8 @@ const START_BYTES: u64 = 4 << 10;
 struct PendingWrite {
     /// The sequence number that Raft gave this write.
     number: u64,
-    jobs: Vec<Job>,
+    /// The mutex is never locked. It keeps the public [`Directory`] `Sync`, although a [`Job`] is not.
+    jobs: Mutex<Vec<Job>>,
     /// The write's length in the log.
     bytes: usize,
     /// When the write was taken from Raft.
@@ -84,7 +85,7 @@ impl PendingWrite {
         let jobs = jobs::jobs(&write, &codec::write_index(commit));
         let bytes = jobs.iter().map(|job| job.bytes() + FRAME_BYTES).sum();
         let snapshot = write.snapshot.map(|snapshot| snapshot.last.index.0);
-        PendingWrite { number: write.number, jobs, bytes, at, snapshot, hard_state: write.hard_state }
+        PendingWrite { number: write.number, jobs: Mutex::new(jobs), bytes, at, snapshot, hard_state: write.hard_state }
     }
 }
 
@@ -322,7 +323,8 @@ impl Directory {
     }
 
     fn submit_write(&mut self, write: PendingWrite, member: &Member) {
-        let PendingWrite { number, mut jobs, mut bytes, at, snapshot, .. } = write;
+        let PendingWrite { number, jobs, mut bytes, at, snapshot, .. } = write;
+        let mut jobs = jobs.into_inner().expect("it is never locked");
         if let Some(index) = snapshot {
             (self.stored_bytes, self.logged_bytes, self.snapshot_index) = (member.keyspace().bytes(), 0, index);
         }
