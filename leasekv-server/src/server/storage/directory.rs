@@ -357,7 +357,7 @@ impl Directory {
     ///
     /// 1. If a snapshot is in progress, wait until it is finished and the disk has been measured again.
     /// 2. If a new snapshot fits and would free enough of the log, begin one and wait.
-    /// 3. If the log stays within its bound, store the write.
+    /// 3. If the log stays within its bound, or a snapshot fits and the write is too small to need one, store it.
     /// 4. Otherwise wait for up to [`MAX_WAIT_FOR_ROOM`]. Then store the write if a snapshot still fits, or else set
     ///    `is_log_at_limit`, which makes the member exit.
     fn may_submit_next(&mut self, member: &mut Member, now: Time, is_replayed: bool) -> bool {
@@ -366,7 +366,7 @@ impl Directory {
         // A snapshot from the leader is always attempted, because it frees the whole log, and may be much smaller than
         // this member's current keyspace.
         let admission = next.snapshot.map_or(self.space.admit(bytes, self.logged_bytes as u64), |_| Admission::Store);
-        let Admission::Tight { needs_snapshot, is_within_bound } = admission else { return true };
+        let Admission::Tight { needs_snapshot, may_store } = admission else { return true };
         let may_wait = self.space.waiting_bytes < MAX_WAITING_BYTES as u64;
         // Wait until the snapshot in progress has been measured. Before a new snapshot, also wait for the writes in
         // flight, because the next branch must know exactly which entries are durable.
@@ -385,7 +385,7 @@ impl Directory {
         // During the replay, small writes may exceed the bound. The entries that are still to be applied may be
         // deletions, which would raise the bound. But a single server applies those entries only after it has elected
         // itself, and the election needs a small write.
-        if is_within_bound || !is_replayed && bytes <= START_BYTES {
+        if may_store || !is_replayed && bytes <= START_BYTES {
             return true;
         }
         if may_wait && now.since(*self.waiting_for_room_since.get_or_insert(now)) < MAX_WAIT_FOR_ROOM {

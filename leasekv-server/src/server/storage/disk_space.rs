@@ -627,13 +627,13 @@ impl DiskSpace {
             return Admission::Store;
         }
         let fits = self.fits(usage);
-        // A snapshot is worth waiting for only if it frees more than M/64, which is the smallest log budget. It also
-        // replaces the writes that wait behind this one. If those did not count, small writes would each wait for room
-        // in turn, and queue up without ever causing a snapshot.
-        Admission::Tight {
-            needs_snapshot: fits && logged_bytes + bytes.max(self.waiting_bytes) > capped_reserve / 64,
-            is_within_bound: bytes + capped_reserve / 16 <= headroom || bytes <= self.log_allowance(),
-        }
+        // A snapshot is worth waiting for only if it frees more than M/64, which is the smallest log budget.
+        let needs_snapshot = fits && logged_bytes + bytes > capped_reserve / 64;
+        let is_within_bound = bytes + capped_reserve / 16 <= headroom || bytes <= self.log_allowance();
+        // If a snapshot fits but is not needed yet, the log since the last one stays within M/64 with this write. The
+        // invariant's margin of M/8 covers that. Waiting would free nothing, and a follower whose writes each had to
+        // wait would fall behind, and block all commits that need it.
+        Admission::Tight { needs_snapshot, may_store: is_within_bound || fits && !needs_snapshot }
     }
 
     /// The log budget: how many bytes may be logged after a snapshot before the lack of disk space calls for the next
@@ -722,8 +722,9 @@ pub(super) enum Admission {
     Tight {
         /// Whether a snapshot fits and would free enough to be worth waiting for.
         needs_snapshot: bool,
-        /// Whether the write keeps the invariant without a snapshot.
-        is_within_bound: bool,
+        /// Whether the write may be stored without a snapshot: it keeps the invariant, or exceeds the bound only by a
+        /// small part of the invariant's margin.
+        may_store: bool,
     },
 }
 

@@ -275,7 +275,7 @@ fn a_leader_refuses_small_writes_before_the_log_reaches_its_bound() {
 
 #[test]
 fn a_write_waits_for_a_snapshot_only_if_it_could_take_its_room() {
-    let tight = |needs_snapshot, is_within_bound| Admission::Tight { needs_snapshot, is_within_bound };
+    let tight = |needs_snapshot, may_store| Admission::Tight { needs_snapshot, may_store };
     let space = protected_with(100 * MIB);
     assert_eq!(space.admit(42 * MIB, 0), Admission::Store);
     assert_eq!([42 * MIB + 1, 92 * MIB].map(|bytes| space.admit(bytes, 0)), [tight(true, true); 2]);
@@ -285,12 +285,20 @@ fn a_write_waits_for_a_snapshot_only_if_it_could_take_its_room() {
     let mut space = protected_with(128 * MIB);
     space.turn(0, 810 * MIB, 0, KEY_BYTES);
     assert_eq!([2 * MIB - 1, 2 * MIB].map(|logged| space.admit(1, logged)), [tight(false, true), tight(true, true)]);
-    for (waiting_bytes, needs_snapshot) in [(2 * MIB + 1, true), (2 * MIB, false), (0, false)] {
-        space.waiting_bytes = waiting_bytes;
-        assert_eq!(space.admit(1, 0), tight(needs_snapshot, true), "the writes behind this one count, too");
-    }
     space.turn(0, 500 * MIB, 0, KEY_BYTES);
     assert_eq!([80 * MIB, 80 * MIB + 1].map(|bytes| space.admit(bytes, 0)), [tight(false, true), tight(false, false)]);
+}
+
+/// A follower's keys can grow until its disk is beyond the bound, although a snapshot still fits.
+#[test]
+fn small_writes_do_not_wait_while_a_snapshot_fits() {
+    let tight = |needs_snapshot, may_store| Admission::Tight { needs_snapshot, may_store };
+    let mut space = protected_with(128 * MIB);
+    space.turn(0, 866 * MIB, 62 * MIB, KEY_BYTES + (60 << 20));
+    assert_eq!(space.log_allowance(), 0);
+    assert_eq!([2 * MIB - 1, 2 * MIB].map(|logged| space.admit(1, logged)), [tight(false, true), tight(true, false)]);
+    space.turn(0, 863 * MIB, 65 * MIB, KEY_BYTES + (60 << 20));
+    assert_eq!(space.admit(1, 0), tight(false, false), "no snapshot fits");
 }
 
 #[test]
