@@ -110,15 +110,18 @@ fn a_key_that_does_not_fit_is_named_by_each_run_and_replaces_nothing() {
 
 #[test]
 fn after_a_key_has_failed_the_advice_restores_it_without_undoing_later_writes() {
-    let file = file_of(&format!("SET a old;SET wide {};SET z old", "w".repeat(5_000)));
+    let file = file_of(&format!("SET a old;DEL wide;RPUSH wide x {};SET z old", "w".repeat(5_000)));
     let mut target = Cluster::start(1, &["--max-request", "4096"]);
-    run(&mut restore(&file, target.address(0), "--existing replace"), 1, &["overwrites their changes", "--match"]);
+    run(&mut restore(&file, target.address(0), "--existing replace"), 1, &["overwrite their changes", "--match"]);
     send(&mut target.client(0), "SET a new; DEL z; DEL leasekv:import");
     target.kill(0);
     target.spawn(0, &["--max-request", "8192"]);
     target.leader();
-    run(&mut restore(&file, target.address(0), "--existing replace --match wide"), 0, &["restored 1 key"]);
-    assert_eq!(strings(&mut target.client(0), 0), format!("a=new wide={}", "w".repeat(5_000)));
+    run(&mut restore(&file, target.address(0), "--existing replace --database 0 --match wide"), 0, &["restored 1 key"]);
+    let mut client = target.client(0);
+    assert_eq!(client.submit(&["LLEN", "wide"]), Value::Integer(2));
+    send(&mut client, "DEL wide");
+    assert_eq!(strings(&mut client, 0), "a=new");
 }
 
 const LISTS: usize = 6;

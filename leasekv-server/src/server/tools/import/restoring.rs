@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::path::PathBuf;
 
-use super::error::Error;
+use super::error::{Error, NextStep};
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
@@ -26,10 +26,6 @@ use crate::server::backup::seal::number;
 /// The directories to which piped input is copied if the usual temporary directory is not writable, as in many
 /// containers.
 const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
-
-const RERUN_WARNING: &str = "warning: the same command restores all keys of this run again, even those that clients have \
-    deleted since, and with --existing replace it overwrites their changes. To avoid that, delete that key, and select \
-    the missing keys with --match";
 
 /// An open backup. It is a regular file, so it can be read twice.
 #[derive(Debug)]
@@ -64,9 +60,9 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
     });
     // After a failed key, the marker no longer records which keys this run has finished: see `staging`.
     let repeats_keys = !selection.has_no_option_but_exclude() && report.losses() > 0;
-    restored.map_err(|error: Error| match repeats_keys {
-        true => error.unfinished(selection).with_line(RERUN_WARNING),
-        false => error.unfinished(selection),
+    restored.map_err(|error: Error| {
+        let next = if repeats_keys { NextStep::SelectMissing } else { error.next };
+        next.after(error.problem).unfinished(selection)
     })
 }
 
