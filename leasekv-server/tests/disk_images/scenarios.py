@@ -214,6 +214,33 @@ def keys_outgrow_a_follower(run: Run) -> None:
     cluster.wait_until_healthy()
 
 
+def follower_with_little_headroom(run: Run) -> None:
+    """Its keys grow until a snapshot only just fits. Then all commits depend on it."""
+    cluster = run.start(3, DISK)
+    cluster.wait_until_healthy()
+    follower, other = cluster.followers()
+    disk = cluster.disk(follower)
+    disk.add_file(disk.free() - 2 * RESERVE)
+    cluster.wait_for(
+        "the follower to notice the file",
+        lambda: int(cluster.info(follower, "persistence").get("disk_free_bytes", DISK)) < 3 * RESERVE,
+    )
+    # This command adds almost nothing to the log, so no snapshot changes the headroom afterwards.
+    cluster.call("SETRANGE", "large", disk.free() - RESERVE // 20, "x")
+    cluster.wait_for("the disk to be low", partial(cluster.is_low, follower))
+    cluster.stop(other)
+    # If each write waited a second for room, these would take more than twice the limit.
+    deadline = time.monotonic() + cluster.patience
+    for number in range(100):
+        expect(cluster.call("PEXPIRE", "large", 600000) == 1, "a renewal has failed")
+        expect(time.monotonic() < deadline, f"only {number} writes were committed: {cluster.describe(follower)}")
+    expect(not cluster.exits, "the follower has exited")
+    cluster.start(other)
+    disk.remove_files()
+    cluster.wait_until_ready()
+    cluster.wait_until_healthy()
+
+
 def no_inodes(run: Run) -> None:
     cluster, load = run.start_with_keys(1, DISK, 2 * MIB)
     [server], [disk] = cluster.servers, cluster.disks
@@ -521,6 +548,7 @@ SCENARIOS = {
         Scenario(restarts_on_a_filled_disk),
         Scenario(leaders_snapshot_has_grown),
         Scenario(keys_outgrow_a_follower, ("ext4",)),
+        Scenario(follower_with_little_headroom),
         Scenario(no_inodes),
         Scenario(trapped_server_gets_space, EVERYWHERE),
         Scenario(trapped_server_is_restored, EVERYWHERE),

@@ -631,6 +631,22 @@ mod tests {
     }
 
     #[test]
+    fn a_small_write_beyond_the_bound_does_not_wait_while_a_snapshot_fits() {
+        let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
+        let (mut member, mut directory, _woken) = start_tight(data.path(), &mut now);
+        directory.space.measure_as(0);
+        directory.store(&mut member, now);
+        directory.space.note_queued(21 << 20);
+        directory.space.measure_as((21 << 20) + (32 << 20) / 20);
+        assert!(directory.space.log_allowance() == 0 && directory.space.missing_bytes() == 0);
+        let (connection, protocol, spec) = (ConnectionId(1), Protocol::Resp2, table::find(b"DEL").expect("a command"));
+        member.submit(Request { connection, protocol, is_readonly: false, spec, arrived_at: now }, &[b"DEL", b"key"]);
+        member.advance_timed(|| now, 0);
+        directory.store(&mut member, now);
+        assert!(directory.pending.is_empty() && directory.unsynced() == 1);
+    }
+
+    #[test]
     fn a_snapshot_in_place_of_committed_entries_keeps_the_term() {
         let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
         let mut members = [1, 2, 3].map(|id| new_member(id, 3));
