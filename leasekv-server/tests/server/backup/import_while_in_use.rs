@@ -115,7 +115,8 @@ fn after_a_key_has_failed_the_advice_restores_it_without_undoing_later_writes() 
     run(&mut restore(&file, target.address(0), "--existing replace"), 1, &["overwrite their changes", "--match"]);
     send(&mut target.client(0), "SET a new; DEL z; DEL leasekv:import");
     target.kill(0);
-    target.spawn(0, &["--max-request", "8192"]);
+    target.set_options(&["--max-request", "8192"]);
+    target.spawn(0, &[]);
     target.leader();
     run(&mut restore(&file, target.address(0), "--existing replace --database 0 --match wide"), 0, &["restored 1 key"]);
     let mut client = target.client(0);

@@ -291,6 +291,7 @@ fn a_backup_is_restored_as_the_options_say() {
         (TWO, "0: RENAMENX => :0", "existing=keep", "kept: \"a\" in database 0 & restored 1 key; kept 1 key that"),
         (TWO, "0: RENAMENX => -ERR no such key", "existing=keep", "restored 1 key; 1 key had expired\n"),
         (TWO, "0: RENAMENX => -ERR no", "existing=keep", "not carried over: \"a\" & failed & !DEL a"),
+        (TWO, "0: SET a => -ERR no", "", "not carried over: \"a\" & Run the same command again & !--match"),
         ("DEL s, XGROUP CREATE s g 0 MKSTREAM", "", "database=0", "0: XGROUP CREATE NEW g 0 MKSTREAM"),
         ("SET leasekv:import 1, SET leasekv:import:0123456789abcdef 1", "", "database=0", "restored 0 keys\n"),
         ("SET leasekv:import:a 1, SET leasekv:import:0123456789abcdeg 1", "", "database=0", "restored 2 keys\n"),
