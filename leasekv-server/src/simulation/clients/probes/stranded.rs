@@ -1,4 +1,4 @@
-//! With `--reads quorum`, a leader that is cut off must answer no read, whatever its lease says.
+//! With `--reads quorum`, a leader that is cut off from the majority must answer no read, whatever its lease says.
 //!
 //! A stale value would show the same fault, but only if the leader's clock stood still.
 
@@ -17,6 +17,11 @@ pub(super) struct Stranded {
 
 fn is_cut_off(member: usize) -> bool {
     with_network(|network| !network.sides[member])
+}
+
+/// Members that are cut off reach each other, and `workers` can cut off the leader during another member's partition.
+fn is_majority_cut_off(cluster: &Cluster) -> bool {
+    (0..cluster.plan.members).filter(|it| is_cut_off(*it)).count() > cluster.plan.members / 2
 }
 
 impl Probe for Stranded {
@@ -40,7 +45,7 @@ impl Probe for Stranded {
         };
         cluster.close(id);
         let has_lasted = self.partition_id == Some(cluster.partition_id) && is_cut_off(cluster.connections[id].member);
-        match has_lasted && self.reader == Some(id) && reply.starts_with('$') {
+        match has_lasted && !is_majority_cut_off(cluster) && self.reader == Some(id) && reply.starts_with('$') {
             true => Err((id, "a leader has answered a read without a quorum".to_owned())),
             false => Ok(()),
         }
