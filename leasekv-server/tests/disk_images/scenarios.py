@@ -284,6 +284,13 @@ def disturb(run: Run, cluster: Supervised, load: Load, rng: random.Random) -> No
         run.say(f"  {server.id}: {cluster.disk(server)}")
 
 
+def has_room_on_shrunk_disk(cluster: Supervised, server: Server, disk: Disk, size: int) -> bool:
+    """Whether the member has measured its disk of `size` bytes, and is not low on space there."""
+    stored = sum(length for name, length in disk.server_files().items() if not name.endswith(".tmp"))
+    info = cluster.info(server, "persistence")
+    return info.get("disk_short") == "0" and int(info["disk_free_bytes"]) + stored <= size + MIB
+
+
 def play_random_faults(run: Run, program: Path, slacks: list[int]) -> tuple[Supervised, Load]:
     """Ends with the removal of all other files, from disks that have one of `slacks` more than the keys need."""
     rng = random.Random(run.seed)
@@ -293,6 +300,13 @@ def play_random_faults(run: Run, program: Path, slacks: list[int]) -> tuple[Supe
     cluster, load = run.start_with_keys(members, size + RESERVE // 2, keys, program=program)
     for disk in cluster.disks:
         disk.shrink(RESERVE // 2)
+    # To a server, the file that shrinks the disk is another program's. If the faults begin at once, while the log is
+    # still long, it is one of the files that fill the disk, and must be removed with them. In the other runs it stays,
+    # and the faults begin when the servers have adapted to it. Btrfs has no guarantee, and needs neither.
+    has_guarantee, begins_at_once = run.file_system != "btrfs", run.seed // 2 % 2 == 0
+    if has_guarantee and not begins_at_once:
+        for server, disk in zip(cluster.servers, cluster.disks, strict=True):
+            cluster.wait_for("room on the shrunk disk", partial(has_room_on_shrunk_disk, cluster, server, disk, size))
     with load.running():
         for _ in range(10):
             disturb(run, cluster, load, rng)
@@ -304,6 +318,8 @@ def play_random_faults(run: Run, program: Path, slacks: list[int]) -> tuple[Supe
         run.say("remove at all")
         for disk in cluster.disks:
             disk.remove_files()
+            if has_guarantee and begins_at_once:
+                disk.enlarge(RESERVE // 2)
     return cluster, load
 
 
