@@ -1,6 +1,6 @@
 //! Starts and stops the server processes.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::server::storage::identity;
+use leasekv::disk::real::{create_dir_durably, for_writing};
 
 /// The grace period after SIGTERM. A server that is still running afterwards is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -47,7 +48,7 @@ impl Server {
     ) -> io::Result<Server> {
         let address = addresses[number - 1];
         let data = directory.join(number.to_string());
-        fs::create_dir_all(&data)?;
+        create_dir_durably(&data)?;
         let log = directory.join(format!("{number}.log"));
         let mut command = Command::new(program);
         command
@@ -58,7 +59,7 @@ impl Server {
             .args(options)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(&log)?)
+            .stderr(for_writing().create(true).truncate(true).open(&log)?)
             // With a process group of its own, the server does not receive the terminal's Ctrl-C. The launcher does,
             // and then stops all servers.
             .process_group(0);

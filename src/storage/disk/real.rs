@@ -1,13 +1,18 @@
 //! The operating system's file system.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, MetadataExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::errors::OpenError;
 use super::files::Files;
 use super::names;
+
+/// The mode of a new file, before the umask is applied. Other users get no permission, because the files hold all keys.
+pub const FILE_MODE: u32 = 0o660;
+/// Like [`FILE_MODE`], for a new directory. It still inherits its parent's setgid bit.
+const DIRECTORY_MODE: u32 = 0o770;
 
 /// A directory on a real disk.
 #[derive(Debug)]
@@ -31,7 +36,7 @@ impl RealFiles {
         };
         create_dir_durably(path).map_err(io_error("create the directory", path.display().to_string()))?;
         let file = create_for_owner(path, names::LOCK)
-            .or_else(|_| OpenOptions::new().write(true).create(true).truncate(false).open(path.join(names::LOCK)))
+            .or_else(|_| for_writing().create(true).open(path.join(names::LOCK)))
             .map_err(io_error("create it", lock_path.clone()))?;
         match file.try_lock() {
             Ok(()) => Ok(RealFiles { path: path.to_owned(), lock: Some(file) }),
@@ -55,9 +60,25 @@ impl Drop for RealFiles {
     }
 }
 
+/// The options for opening a file for writing. A file that they create has [`FILE_MODE`].
+pub fn for_writing() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(FILE_MODE);
+    options
+}
+
+/// Creates a directory like `mkdir`, without any permission for other users.
+///
+/// # Errors
+///
+/// If the directory exists, or its parent is missing or not writable.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(DIRECTORY_MODE).create(path)
+}
+
 /// Creates a file. Root gives it to the directory's owner, whose next start needs it.
 fn create_for_owner(directory: &Path, name: &str) -> io::Result<File> {
-    let (file, parent) = (File::create_new(directory.join(name))?, directory.metadata()?);
+    let (file, parent) = (for_writing().read(true).create_new(true).open(directory.join(name))?, directory.metadata()?);
     if parent.uid() != 0 && file.metadata()?.uid() == 0 {
         // Some mounted folders refuse this, and work all the same.
         let _ = fchown(&file, Some(parent.uid()), Some(parent.gid()));
@@ -65,8 +86,13 @@ fn create_for_owner(directory: &Path, name: &str) -> io::Result<File> {
     Ok(file)
 }
 
-/// Creates a directory like `mkdir -p`. Syncs the parent of each new directory, so that the new one survives a crash.
-fn create_dir_durably(path: &Path) -> io::Result<()> {
+/// Like [`create_directory`], but as `mkdir -p`. Syncs the parent of each new directory, so that the new one survives a
+/// crash.
+///
+/// # Errors
+///
+/// If a directory cannot be created or synced.
+pub fn create_dir_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -75,7 +101,7 @@ fn create_dir_durably(path: &Path) -> io::Result<()> {
         _ => Path::new("."),
     };
     create_dir_durably(parent)?;
-    fs::create_dir(path)?;
+    create_directory(path)?;
     File::open(parent)?.sync_all()
 }
 

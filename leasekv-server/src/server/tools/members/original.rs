@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use crate::server::storage::read_only::LOCK;
 use leasekv::consensus::Index;
+use leasekv::disk::real::{create_directory, for_writing};
 
 const PREFIX: &str = "original-";
 /// The name of a copy until it is complete.
@@ -29,25 +30,31 @@ pub(super) fn keep(data: &Path, last: Index, skipped: &BTreeSet<Index>) -> io::R
         fs::rename(unfinished, &copy)?;
     }
     let lines: String = skipped.iter().map(|it| format!("{}\n", it.0)).collect();
-    fs::write(copy.join(SKIPPED), lines)?;
+    create(&copy.join(SKIPPED))?.write_all(lines.as_bytes())?;
     for path in [&copy.join(SKIPPED), &copy, data] {
         File::open(path)?.sync_all()?;
     }
     Ok(copy)
 }
 
+fn create(path: &Path) -> io::Result<File> {
+    for_writing().create(true).truncate(true).open(path)
+}
+
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to)?;
+    create_directory(to)?;
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
         let is_data = |prefix: &&str| name.to_string_lossy().starts_with(prefix);
         let is_temporary = name.to_string_lossy().ends_with(".tmp");
         if ["header", "log-", "snapshot-"].iter().any(is_data) && !is_temporary && from.join(&name).is_file() {
-            fs::copy(from.join(&name), to.join(&name))?;
-            File::open(to.join(&name))?.sync_all()?;
+            // `fs::copy` would also copy the mode, and all users may read the files of earlier releases.
+            let mut copy = create(&to.join(&name))?;
+            io::copy(&mut File::open(from.join(&name))?, &mut copy)?;
+            copy.sync_all()?;
         }
     }
-    File::create(to.join(LOCK))?;
+    create(&to.join(LOCK))?;
     File::open(to)?.sync_all()
 }
 
