@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ErrorKind};
+use clap::parser::ValuesRef;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::options::{GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY, option, shown, suggestion};
@@ -140,7 +141,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     option("config", "FILE", "Read options from this file; the command line takes precedence"),
     option("dump", "", "Print a backup of all keys, as requests for import or redis-cli --pipe, and exit"),
-    option("at", "HOST:PORT,...", "With --dump: any members of the cluster; no directory is needed [default: the member in --data]"),
+    option("at", "HOST:PORT,...", "With --dump: any members of the cluster; no directory is needed [default: the members in the config file, or the member in --data]"),
     option("user", "NAME", "With --dump: log in as this user, whose password is in --password-file"),
     option("timeout", "SECONDS", "With --dump: give up if no leader is found in this time [default: 30]"),
     option("check-backup", "FILE", "Verify that a backup from --dump is complete and intact, print when and where it was made, and exit; - is the standard input"),
@@ -199,8 +200,8 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("follow", "", "Copy a source that is in use, and keep copying its changes until you press Enter or send SIGUSR1"),
     option("database", "N", "Copy only this database; the cluster's other databases need not be empty"),
     option("into", "N", "With --database: copy into this database of the cluster; clients can keep using the other databases"),
-    option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN"),
-    option(EXCLUDE, "PATTERN", "Leave out the keys of a running server that match this pattern; may be repeated"),
+    option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN; may be repeated"),
+    option("exclude", "PATTERN", "Leave out the keys of a running server that match this pattern; may be repeated"),
     option("existing", "keep|replace", "Restore a backup into databases that are not empty; keep or replace each key that already exists"),
     option("source-password-file", "FILE", "Read the source's password from this file"),
     option("source-ca", "FILE", "The CA certificates for verifying the source, or the source's own certificate [default: the system's CA certificates]"),
@@ -213,9 +214,8 @@ const SHARED_WITH_CLIENTS: [&str; 2] = ["password-file", "tls-ca"];
 
 /// clap's ID for the operand of `import`.
 const SOURCE: &str = "URL|FILE";
-const EXCLUDE: &str = "exclude";
 
-/// The options of `cluster`. It also accepts those of a server, and ignores them.
+/// The options of `cluster`.
 #[rustfmt::skip]
 const CLUSTER_OPTIONS: &[OptionSpec] = &[
     option("replicas", "N", "The number of servers, 1 to 9 [default: 3]"),
@@ -248,7 +248,7 @@ pub struct Arguments {
     /// The server options, which a config file can set as well.
     pub given: GivenOptions,
     /// The options that are specific to this command and cannot be set in a config file, by name. A flag has the value
-    /// `yes`. The values of `--skip-entry` are joined with commas.
+    /// `yes`. The values of a repeated list are joined with commas, and those of a repeated pattern with null bytes.
     pub own: BTreeMap<&'static str, String>,
     /// The command of `member` and its operands, or the source of `import`.
     pub operands: Vec<String>,
@@ -315,7 +315,13 @@ fn with_command_first(arguments: &[String]) -> Vec<String> {
 ///
 /// As for [`parse`].
 pub fn parse_cluster(arguments: &[String]) -> Result<Arguments, String> {
-    Arguments::default().with(&matches(cluster(Scope::Accepted), arguments)?, CLUSTER_OPTIONS)
+    let parsed = Arguments::default().with(&matches(cluster(Scope::Accepted), arguments)?, CLUSTER_OPTIONS)?;
+    match SERVER_OPTIONS.iter().find(|option| parsed.given.is_on_command_line(option.name)) {
+        Some(OptionSpec { name, .. }) => {
+            Err(format!("--{name} does not work with `cluster`; start the servers yourself, or see cluster --help"))
+        }
+        None => Ok(parsed),
+    }
 }
 
 fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
@@ -388,20 +394,22 @@ impl Arguments {
     pub(super) fn with(mut self, matches: &ArgMatches, own: &[OptionSpec]) -> Result<Arguments, String> {
         for option in all_options(own) {
             let name = option.name;
-            // The values of a repeated option are joined into one string. `--exclude` uses a null byte as the
-            // separator, because a pattern may contain a comma, but no argument can contain a null byte.
-            let separator = if name == EXCLUDE { "\0" } else { "," };
+            let join =
+                |values: ValuesRef<'_, String>| Vec::from_iter(values.cloned()).join(option.separator().unwrap_or(""));
             let value = match option.value {
                 "" => matches.get_flag(name).then(|| "yes".to_owned()),
-                _ => matches.get_many::<String>(name).map(|values| values.cloned().collect::<Vec<_>>().join(separator)),
+                _ => matches.get_many(name).map(join),
             };
             let Some(value) = value else { continue };
             if !own.iter().any(|other| other.name == name) {
                 self.given.insert(option, value, format!("--{name}"))?;
-            } else if let Some(earlier) = self.own.get_mut(name).filter(|_| name == SKIP_ENTRY.name) {
-                *earlier += &format!(",{value}");
-            } else {
-                self.own.insert(name, value);
+                continue;
+            }
+            // There is an earlier value if the option stands both before and after the command of `member`.
+            match (self.own.get_mut(name), option.separator()) {
+                (Some(earlier), Some(separator)) => *earlier += &format!("{separator}{value}"),
+                (Some(_), None) if !option.value.is_empty() => return Err(given_twice(&format!("--{name}"))),
+                _ => _ = self.own.insert(name, value),
             }
         }
         Ok(self)
@@ -494,14 +502,13 @@ fn all_options(own: &[OptionSpec]) -> impl Iterator<Item = &OptionSpec> {
     own.iter().chain(SERVER_OPTIONS.iter().filter(|option| own.iter().all(|other| other.name != option.name)))
 }
 
-/// Converts [`all_options`] to clap arguments. A server option and `--check-backup` may be given only once.
-/// `--skip-entry` and `--exclude` collect all their values. The other options in `own` may be repeated, and the last
-/// value wins.
+/// Converts [`all_options`] to clap arguments. No value is dropped: lists and patterns collect all their values, and any
+/// other option with a value may be given only once. The flags in `own` may be repeated.
 pub(super) fn arguments(own: &[OptionSpec]) -> impl Iterator<Item = Arg> {
-    all_options(own).enumerate().map(|(position, option)| match option.name {
-        name if position >= own.len() || name == "check-backup" => argument(option),
-        name if name == SKIP_ENTRY.name || name == EXCLUDE => argument(option).action(ArgAction::Append),
-        name => argument(option).overrides_with(name),
+    all_options(own).enumerate().map(|(position, option)| match option.separator() {
+        Some(_) => argument(option).action(ArgAction::Append),
+        None if position < own.len() && option.value.is_empty() => argument(option).overrides_with(option.name),
+        None => argument(option),
     })
 }
 
@@ -534,7 +541,7 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
             }
             ErrorKind::UnknownArgument => unexpected(&culprit, &command),
             ErrorKind::InvalidSubcommand => member_usage_error(Some(&context(ContextKind::InvalidSubcommand))),
-            ErrorKind::ArgumentConflict => format!("{name} is given twice"),
+            ErrorKind::ArgumentConflict => given_twice(name),
             ErrorKind::TooManyValues => format!("{name} takes no value"),
             ErrorKind::InvalidValue => {
                 format!("{name} needs {}", describe_placeholder(placeholder.trim_matches(['<', '>'])))
@@ -542,6 +549,15 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
             kind => format!("{}; see --help", kind.as_str().unwrap_or("invalid arguments")),
         }
     })
+}
+
+/// The error message for a repeated `option`, which includes the dashes.
+fn given_twice(option: &str) -> String {
+    match option {
+        "--config" => "--config is given twice. The Docker image passes --config /etc/leasekv/server.conf, so mount your file there"
+            .to_owned(),
+        _ => format!("{option} is given twice"),
+    }
 }
 
 /// The error message for an unknown option or an unexpected operand.
@@ -618,7 +634,11 @@ mod tests {
             ("--config c import s --exclude a,b --exclude c", r#"import ["s"] {"config": "c", "exclude": "a,b\0c"}"#),
             ("--config=c status --json", r#"member ["status"] {"config": "c", "json": "yes"}"#),
             ("member --skip-entry 1 recover --skip-entry 2", r#"member ["recover"] {"skip-entry": "1,2"}"#),
-            ("member replace 1 a:1 --at b:1 --at c:1", r#"member ["replace", "1", "a:1"] {"at": "c:1"}"#),
+            ("member replace 1 a:1 --at b:1 --at c:1", r#"member ["replace", "1", "a:1"] {"at": "b:1,c:1"}"#),
+            ("import s --match a* --match b,c", r#"import ["s"] {"match": "a*\0b,c"}"#),
+            ("import s --database 1 --database 2", "--database is given twice"),
+            ("--dump --until 5 --until 6", "--until is given twice"),
+            ("member --timeout 1 list --timeout 2", "--timeout is given twice"),
             ("--dump --data d", r#"server [] {"dump": "yes"}"#),
             ("--data d --data e", "--data is given twice"),
             ("--data", "--data needs a directory"),

@@ -24,6 +24,18 @@ pub struct OptionSpec {
     pub help: &'static str,
 }
 
+impl OptionSpec {
+    /// If the option may be repeated on the command line, the text with which its values are joined. Only lists and
+    /// patterns may be repeated. A pattern can contain a comma, but no argument can contain a null byte.
+    pub(super) fn separator(&self) -> Option<&'static str> {
+        match self.value {
+            "PATTERN" => Some("\0"),
+            list if list.ends_with(",...") || self.name == SKIP_ENTRY.name => Some(","),
+            _ => None,
+        }
+    }
+}
+
 pub(super) const fn option(name: &'static str, value: &'static str, help: &'static str) -> OptionSpec {
     OptionSpec { name, value, help }
 }
@@ -99,14 +111,24 @@ impl GivenOptions {
             }
             let origin = format!("{file}:{number}");
             let pair = line.split_once('=');
-            let (name, value) = pair.ok_or_else(|| format!("{origin}: expected OPTION = VALUE, but found {line:?}"))?;
-            let name = name.trim();
+            // A line in Redis' syntax, such as `requirepass X`, may hold a password, which may contain `=`. So the message
+            // shows no part of the line but the name of an option.
+            let pair = pair.map(|(name, value)| (name.trim(), value));
+            let (name, value) = pair.filter(|(name, _)| !name.contains(char::is_whitespace)).ok_or_else(|| {
+                let word =
+                    line.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it)).next().unwrap_or_default();
+                match SERVER_OPTIONS.iter().any(|spec| spec.name == word) {
+                    true => format!("{origin}: expected OPTION = VALUE, but found no = after {word}"),
+                    false => format!("{origin}: expected OPTION = VALUE{}", redis_advice(word)),
+                }
+            })?;
             let spec = SERVER_OPTIONS.iter().find(|spec| spec.name == name);
             let spec = spec.ok_or_else(|| {
                 format!(
                     "{origin}: unknown option {}{}",
                     shown(name),
-                    suggestion(name, "", SERVER_OPTIONS.iter().map(|it| it.name)).unwrap_or_default()
+                    suggestion(name, "", SERVER_OPTIONS.iter().map(|it| it.name))
+                        .unwrap_or_else(|| redis_advice(name).to_owned())
                 )
             })?;
             let origin = format!("{origin}: {name}");
@@ -126,6 +148,11 @@ impl GivenOptions {
             None => Ok(()),
             Some(_) => Err(format!("{} is given twice", self.0[spec.name].1)),
         }
+    }
+
+    /// Whether the option was set on the command line, rather than in the config file or not at all.
+    pub fn is_on_command_line(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|(_, origin)| origin.strip_prefix("--") == Some(name))
     }
 
     /// Returns a warning for each value that is valid but probably a mistake. For example, `--max-memory 512` means 512
@@ -183,6 +210,14 @@ pub(super) fn suggestion<'a>(typed: &str, dashes: &str, known: impl Iterator<Ite
     near.filter(is_near).min().map(|(_, name)| format!("; did you mean {dashes}{name}?"))
 }
 
+/// Returns the end of an error message, if `name` is one of Redis' settings for passwords.
+fn redis_advice(name: &str) -> &'static str {
+    match name.to_lowercase().as_str() {
+        "requirepass" | "masterauth" => "; put the password into a file, and name that with password-file = FILE",
+        _ => "",
+    }
+}
+
 /// Formats a user's text for an error message: without control characters, and visible even if it is empty.
 pub(crate) fn shown(text: &str) -> String {
     if text.is_empty() { "\"\"".to_owned() } else { text::printable(text) }
@@ -224,6 +259,7 @@ mod tests {
         let mut given = given(&["--id", "2", "--data=a=b", "--insecure"]).expect("valid");
         let file = "# a comment\n\n id = 3\nhttp = 127.0.0.1:80\n";
         given.parse_file("a.conf", file.as_bytes()).expect("valid");
+        assert_eq!(["id", "http", "listen"].map(|name| given.is_on_command_line(name)), [true, false, false]);
         let mut take = |name| given.take(name, "", text).expect("it is understood");
         assert_eq!(take("id").as_deref(), Some("2"));
         assert_eq!(take("data").as_deref(), Some("a=b"));
@@ -277,7 +313,9 @@ mod tests {
         }
         let mut given = given(&["--id", "x"]).expect("each has a value");
         let cases = [
-            ("id = 1\nid 2", "a.conf:2: expected OPTION = VALUE, but found \"id 2\""),
+            ("id = 1\nid 2", "a.conf:2: expected OPTION = VALUE, but found no = after id"),
+            ("secret", "a.conf:1: expected OPTION = VALUE"),
+            ("user app on >c2VjcmV0==", "a.conf:1: expected OPTION = VALUE"),
             ("port = 1", "a.conf:1: unknown option port"),
             ("\x1b[2J = 1", "a.conf:1: unknown option \u{fffd}[2J"),
             ("id = 1\nid = 2", "a.conf:2: id is given twice"),

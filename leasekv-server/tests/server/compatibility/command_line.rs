@@ -47,8 +47,8 @@ const CASES: &[(&str, i32, &str)] = &[
     ("--check-backup ''", 2, "No such file"),
     // Repetitions
     ("--dump --dump --data d", 0, "first"),
-    ("--dump --config none --config good.conf", 0, "first"),
-    ("--dump --config good.conf --config none", 2, "--config none: No such file"),
+    ("--dump --config none --config good.conf", 2, "--config is given twice"),
+    ("--data d --members a:1,b:1 --members a:1", 2, "--members lists a:1 twice"),
     ("--dump --data d --skip-entry 998 --skip-entry=999", 2, "the log ends with entry"),
     ("--dump --data d --skip-entry x --skip-entry 1,2", 2, "\"x,1,2\""),
     ("--dump --data d --id 1 --id 1", 2, "--id is given twice"),
@@ -106,10 +106,11 @@ const CASES: &[(&str, i32, &str)] = &[
     ("member --at UP list", 0, "0001"),
     ("member --at=UP list --timeout=60", 0, "0001"),
     ("member --listen UP list", 0, "0001"),
-    ("member --at x --timeout 0 list --at UP --timeout 60", 0, "0001"),
-    ("member list --at x --at UP --timeout x --timeout 60", 0, "0001"),
-    ("member --config none list --config good.conf --at UP", 0, "0001"),
-    ("member --at UP list --at x", 2, "--at \"x\": expected"),
+    ("member --at UP list --at MUTE", 0, "0001"),
+    ("member --timeout 0 list --at UP --timeout 60", 2, "--timeout is given twice"),
+    ("member list --at UP --timeout x --timeout 60", 2, "--timeout is given twice"),
+    ("member --config none list --config good.conf --at UP", 2, "--config is given twice"),
+    ("member --at x list --at y", 2, "--at \"x,y\": expected"),
     ("member --id 7 --insecure list --max-clients 5 --learner --at UP", 0, "0001"),
     ("member --data list list --at UP", 0, "0001"),
     ("member list --data --version --at UP", 0, "0001"),
@@ -147,8 +148,9 @@ const CASES: &[(&str, i32, &str)] = &[
     ("import redis://MUTE --at UP --timeout 1", 1, "cannot be reached: it does not reply"),
     // cluster
     ("cluster --replicas 1 --port TAKEN --keep k", 2, "is in use"),
-    ("cluster --replicas x --replicas=1 --port 0 --port=TAKEN --keep --x --keep=", 2, "is in use"),
-    ("cluster --data d --id x --insecure --replicas 1 --port TAKEN", 2, "is in use"),
+    ("cluster --replicas=1 --port=TAKEN --keep --x", 2, "is in use"),
+    ("cluster --port TAKEN --keep a --keep b", 2, "--keep is given twice"),
+    ("cluster --password-file f --port TAKEN", 2, "--password-file does not work with `cluster`"),
     ("cluster --replicas 0", 2, "--replicas 0: expected a number from 1 to 9"),
     ("cluster --port -1", 2, "--port -1: expected"),
     ("cluster --keep", 2, "--keep needs a directory"),
@@ -195,8 +197,8 @@ fn words(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_last_options_of_a_cluster_count() {
-    let plan = Plan::read(words("--replicas 5 --keep a --data d --replicas=2 --keep --b")).expect("a plan");
+fn a_cluster_takes_its_options_in_any_form() {
+    let plan = Plan::read(words("--replicas=2 --keep --b")).expect("a plan");
     assert_eq!((plan.addresses.len(), plan.directory.as_path(), plan.is_kept), (2, Path::new("--b"), true));
 }
 
