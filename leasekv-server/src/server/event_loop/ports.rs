@@ -124,6 +124,7 @@ impl Ports {
             };
             match accepted {
                 Ok((socket, from)) => {
+                    let from = system::unmapped(from);
                     if let Some(index) = evicted {
                         close_now(index, shared);
                     }

@@ -320,7 +320,7 @@ impl WaitLoop {
             self.connections.pop_first();
         }
         let connection = EarlyConnection {
-            from,
+            from: system::unmapped(from),
             stream,
             is_http,
             is_authenticated: self.settings.password.is_none(),

@@ -13,6 +13,13 @@ pub(crate) use crate::simulation::system::*;
 #[cfg(not(test))]
 pub(crate) use real::*;
 
+/// A socket that listens on `[::]` reports an IPv4 address as `::ffff:10.0.0.1`. This restores the form that the client
+/// knows, and that it would pass to `CLIENT KILL`.
+pub(crate) fn unmapped(mut address: std::net::SocketAddr) -> std::net::SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
 /// What a [`Repeater`] does after each call of its function: sleep, park until it is woken, or exit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pause {

@@ -34,6 +34,7 @@ use crate::member::peers::handshake::{Handshake, Refusal};
 use crate::member::peers::{self, former};
 use crate::server::process::checksums::DAMAGED;
 use crate::server::process::frames::{self, Hello};
+use crate::server::process::system;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -79,7 +80,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         }
         let mut client = Client::new(shared.settings.client_passwords(connection.is_standalone).is_empty(), now);
         (client.is_standalone, client.has_client_slot) = (connection.is_standalone, has_client_slot);
-        client.local_address = connection.stream.socket().local_addr().ok();
+        client.local_address = connection.stream.socket().local_addr().ok().map(system::unmapped);
         if client.is_standalone {
             shared.node.member.open_standalone(ConnectionId(connection.id));
         }

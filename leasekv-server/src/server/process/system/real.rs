@@ -3,7 +3,7 @@
 
 use std::ffi::{c_int, c_void};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -30,12 +30,20 @@ pub(crate) use rand::random;
 const LISTEN_BACKLOG: i32 = 4_096;
 
 /// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
+///
+/// `[::]` stands for all addresses of both families. If the kernel has no IPv6, that leaves those of IPv4, so that the
+/// same options work on all machines.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::INET,
         SocketAddr::V6(_) => AddressFamily::INET6,
     };
-    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
+    let socket = match rustix::net::socket(family, SocketType::STREAM, None) {
+        Err(Errno::AFNOSUPPORT) if address.ip() == Ipv6Addr::UNSPECIFIED => {
+            return bind((Ipv4Addr::UNSPECIFIED, address.port()).into());
+        }
+        socket => socket?,
+    };
     rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
     rustix::io::ioctl_fionbio(&socket, true)?;
     rustix::net::bind(&socket, &address)?;
