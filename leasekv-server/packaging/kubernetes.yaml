@@ -32,6 +32,7 @@ metadata:
     helm.sh/chart: leasekv-0.11.0
 data:
   # Replaces the image's config file, so that the manual's commands with --config work in a pod. The server does not read it.
+  # With this `listen`, they connect to 127.0.0.1, which every pod has, also in an IPv6 cluster.
   server.conf: |
     data = /data
     listen = 0.0.0.0:7001
@@ -164,11 +165,10 @@ spec:
   replicas: 3
   # No member is ready before the others run.
   podManagementPolicy: Parallel
-  # A change restarts no pod: follow "Upgrade" in docs/server/kubernetes.md. A rolling update of parallel pods would stop
-  # one member while another is not ready.
   updateStrategy:
+    # A change restarts no pod: replace them as docs/server/kubernetes.md says.
     type: OnDelete
-    # Removes the default from a StatefulSet that exists already.
+    # Removes this field from a StatefulSet that exists already.
     rollingUpdate: null
   selector:
     matchLabels:
@@ -209,9 +209,10 @@ spec:
           args:
             - --members=leasekv-0.$(POD_NAMESPACE).svc:7001,leasekv-1.$(POD_NAMESPACE).svc:7001,leasekv-2.$(POD_NAMESPACE).svc:7001
             - --advertise=$(POD_NAME).$(POD_NAMESPACE).svc:7001
-            - --listen=0.0.0.0:7001
-            - --listen-standalone=0.0.0.0:6379
-            - --http=0.0.0.0:7080
+            # These accept both IPv4 and IPv6.
+            - --listen=[::]:7001
+            - --listen-standalone=[::]:6379
+            - --http=[::]:7080
             - --data=/data
             - --password-file=/secrets/passwords/members
             - --second-password-file=/secrets/passwords/second

@@ -10,18 +10,18 @@ await() {
     done
 }
 
-# Prints the first block of code that contains a text, from kubernetes.md or from another page.
+# Prints the first block of code in kubernetes.md that contains a text.
 block() {
     awk -v part="$1" '
         BEGIN { RS = "```" }
         NR % 2 == 0 && index($0, part) { sub(/^[a-z]*\n/, ""); print; found = 1; exit }
-        END { exit !found }' "${top:?}/${2:-docs/server/kubernetes.md}" || fail "no block of code has: $1"
+        END { exit !found }' "${top:?}/docs/server/kubernetes.md" || fail "no block of code has: $1"
 }
 
 # Runs such a block in this shell, as a reader who pastes it.
 follow() {
     local commands
-    commands=$(block "$@")
+    commands=$(block "$1")
     eval "$commands"
 }
 

@@ -1,4 +1,4 @@
-# The guide is docs/server/kubernetes.md. A changed value reaches a pod only when you replace that pod: see "Upgrade" there.
+# The guide is docs/server/kubernetes.md.
 
 image:
   # No image is published. Build the Dockerfile, and push the image to your registry.
@@ -10,11 +10,28 @@ imagePullSecrets: []
 
 # The objects are named RELEASE-leasekv, or RELEASE if that contains "leasekv". Do not change the name of a running cluster:
 # its pods would get new, empty volumes.
+# In one namespace, two names collide if their first 45 characters are equal, or if one is the other plus "-members" or a
+# pod's number: the release leasekv has a Service leasekv-2. `helm install` refuses the second one, but Argo CD may not.
 nameOverride: ""
 fullnameOverride: ""
 
 # The number of members, usually 3 or 5. Before you lower it, follow "Add or remove members" in the guide.
 replicaCount: 3
+
+# With RollingUpdate, an upgrade replaces the pods one at a time. With OnDelete, a pod keeps its settings until you delete it.
+updateStrategy: RollingUpdate
+# A job that runs before each upgrade. It refuses a replicaCount below the number of voters. With RollingUpdate, it also
+# refuses while a member is not ready, or if TLS is turned on or off. It must be able to reach the members' port 7080, and
+# shares their image, podLabels, nodeSelector, tolerations and security contexts.
+upgradeCheck:
+  enabled: true
+  resources:
+    requests:
+      cpu: 50m
+    limits:
+      memory: 64Mi
+  # For example, to keep out a sidecar that would never exit.
+  podAnnotations: {}
 
 # The limit for the keys, such as 2gb or 512Mi. See docs/server/production.md for the memory and the disk that they need.
 maxMemory: 256mb

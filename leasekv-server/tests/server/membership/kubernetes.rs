@@ -1,16 +1,19 @@
-//! Tests of `--members`, with the command line of the manifest for Kubernetes.
+//! Tests of `--members`, with the command line of the manifest for Kubernetes, and of the chart's check before upgrades.
 
 use std::fs;
 use std::io::Write;
-use std::net::TcpListener;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use rustix::process::Signal;
 
-use crate::client::{Value, assert_matches};
+use crate::child;
+use crate::client::{Client, Value, assert_matches};
 use crate::cluster::Transport::{self, Plain};
 use crate::cluster::{release, wait_until, with_and_without_tls};
 use crate::operator::run_with_status;
-use crate::pods::Pods;
+use crate::pods::{Pods, STANDALONE_PASSWORD};
+
+const UPGRADE_CHECK: &str = include_str!("../../../packaging/helm/leasekv/check-upgrade.sh");
 
 with_and_without_tls!(
     #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
@@ -202,4 +205,78 @@ fn a_pod_that_is_killed_after_any_step_goes_on_with_or_without_its_directory() {
             pods.assert_works();
         }
     }
+}
+
+#[test]
+fn a_pod_serves_both_address_families_and_shows_each_address_as_its_client_knows_it() {
+    let mut pods = Pods::new(Plain);
+    (pods.replicas, pods.keeps_wildcard) = (1, true);
+    pods.start(0);
+    pods.await_voters();
+    assert_eq!(pods.submit_as_application(0, &["SET", "first", "kept"]), Value::ok());
+    let ips = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+    // A container may have no IPv6.
+    for ip in ips.into_iter().filter(|ip| TcpListener::bind((*ip, 0)).is_ok()) {
+        let address = SocketAddr::new(ip, pods.pods[0].standalone.port());
+        let mut client = Client::connect(address).expect("it listens");
+        assert_eq!(client.submit(&["AUTH", STANDALONE_PASSWORD]), Value::ok());
+        assert_eq!(client.submit(&["GET", "first"]), Value::bulk("kept"));
+        let info = client.submit(&["CLIENT", "INFO"]);
+        info.assert_contains(&format!(" laddr={address} "));
+        info.assert_lacks("::ffff:");
+    }
+}
+
+/// Runs the check for an upgrade to `replicas` pods, of which the first `existing` have an address. `changes` are
+/// assignments to its variables. Returns its output.
+fn check_upgrade(pods: &Pods, existing: usize, replicas: usize, changes: &str, status: i32) -> String {
+    // This stands in for the cluster's DNS.
+    let getent = r#"getent() { [ "$2" != absent ] && [ "$DNS" = up ]; }"#;
+    // A check that should pass has time for a slow machine.
+    let patience = if status == 0 { 60 } else { 0 };
+    let script =
+        format!("{getent}\nDNS=up STRATEGY=RollingUpdate TLS=off PATIENCE={patience} {changes}\n{UPGRADE_CHECK}");
+    let address = |pod: usize| if pod < existing { pods.pods[pod].http.to_string() } else { "absent:7080".to_owned() };
+    let mut command = child::command("bash");
+    let text = run_with_status(command.args(["-c", &script, "check"]).args((0..replicas).map(address)), status);
+    assert_eq!(text.contains("upgradeCheck.enabled=false"), status != 0, "{text}");
+    text
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn an_upgrade_needs_ready_members_and_a_pod_for_each_voter() {
+    let mut pods = Pods::with_data(Plain, 3);
+    let refusal = |pods: &Pods, existing, replicas, changes, reason: &str| {
+        wait_until(reason, || check_upgrade(pods, existing, replicas, changes, 1).contains(reason).then_some(()));
+    };
+    check_upgrade(&pods, 3, 3, "", 0);
+    check_upgrade(&pods, 3, 5, "", 0);
+    refusal(&pods, 3, 2, "", "has 3 voters, but replicaCount is 2");
+    refusal(&pods, 3, 2, "STRATEGY=OnDelete", "has 3 voters, but replicaCount is 2");
+    refusal(&pods, 3, 3, "TLS=on", "must be replaced together");
+    check_upgrade(&pods, 3, 3, "TLS=on STRATEGY=OnDelete", 0);
+
+    pods.stop(2, Signal::KILL);
+    refusal(&pods, 3, 3, "", &format!("{} is not ready: it does not answer", pods.pods[2].http));
+    refusal(&pods, 2, 3, "", "Only 2 of the 3 voters are ready");
+    check_upgrade(&pods, 3, 3, "STRATEGY=OnDelete", 0);
+    pods.start(2);
+    pods.assert_works();
+    check_upgrade(&pods, 3, 3, "", 0);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn the_check_passes_before_the_first_installation_and_needs_no_certificate() {
+    let mut pods = Pods::new(Transport::Tls);
+    check_upgrade(&pods, 0, 3, "TLS=on", 0);
+    assert!(check_upgrade(&pods, 0, 3, "TLS=on DNS=down", 1).contains("DNS does not answer"));
+    pods.start(0);
+    pods.await_reason(0, "cannot be reached");
+    assert!(check_upgrade(&pods, 1, 3, "TLS=on", 1).contains("cannot be reached"));
+    (1..3).for_each(|pod| pods.start(pod));
+    pods.await_voters();
+    check_upgrade(&pods, 3, 3, "TLS=on", 0);
+    assert!(check_upgrade(&pods, 3, 3, "PATIENCE=60", 1).contains("must be replaced together"));
 }

@@ -21,7 +21,7 @@ const MANIFEST: &str = include_str!("../../../packaging/kubernetes.yaml");
 /// Where the manifest mounts the Secret.
 pub(crate) const PASSWORDS_PATH: &str = "/secrets/passwords";
 const PASSWORD: &str = "for members";
-const STANDALONE_PASSWORD: &str = "for applications";
+pub(crate) const STANDALONE_PASSWORD: &str = "for applications";
 const MAX_PODS: usize = 5;
 
 /// The lines after the first line of the manifest that begins with `key`, apart from its indentation.
@@ -39,8 +39,8 @@ fn value(lines: impl IntoIterator<Item = &'static str>, key: &str) -> &'static s
 
 pub(crate) struct Pod {
     pub address: SocketAddr,
-    standalone: SocketAddr,
-    http: SocketAddr,
+    pub standalone: SocketAddr,
+    pub http: SocketAddr,
     process: Option<Child>,
 }
 
@@ -52,6 +52,8 @@ pub(crate) struct Pods {
     pub password: &'static str,
     /// An address that is added to `--members` at later starts.
     pub other_member: Option<&'static str>,
+    /// Whether later starts listen on the manifest's IP address, and not only on 127.0.0.1.
+    pub keeps_wildcard: bool,
     directory: TempDir,
     tls: Option<Arc<ClientConfig>>,
 }
@@ -68,7 +70,15 @@ impl Pods {
         let addresses = free_addresses(3 * MAX_PODS);
         let pods = addresses.chunks(3).map(|it| Pod { address: it[0], standalone: it[1], http: it[2], process: None });
         let replicas = value(MANIFEST.lines(), "replicas:").parse().expect("a number");
-        Pods { pods: pods.collect(), replicas, password: PASSWORD, other_member: None, directory, tls }
+        Pods {
+            pods: pods.collect(),
+            replicas,
+            password: PASSWORD,
+            other_member: None,
+            keeps_wildcard: false,
+            directory,
+            tls,
+        }
     }
 
     /// Starts a cluster, and sets the key `first`.
@@ -96,14 +106,15 @@ impl Pods {
         let listed = value(MANIFEST.lines(), "replicas:").parse().expect("a number");
         let members = names(self.replicas) + &self.other_member.map_or(String::new(), |it| format!(",{it}"));
         let Pod { address, standalone, http, .. } = self.pods[pod];
+        let listen = |it: SocketAddr| if self.keeps_wildcard { format!("[::]:{}", it.port()) } else { it.to_string() };
         let adapt = |argument: &str| {
             let argument = argument
                 .replace("$(POD_NAMESPACE)", "default")
                 .replace("$(POD_NAME)", &format!("leasekv-{pod}"))
                 .replace(&names(listed), &members)
-                .replace("0.0.0.0:7001", &address.to_string())
-                .replace("0.0.0.0:6379", &standalone.to_string())
-                .replace("0.0.0.0:7080", &http.to_string())
+                .replace("[::]:7001", &listen(address))
+                .replace("[::]:6379", &listen(standalone))
+                .replace("[::]:7080", &listen(http))
                 .replace(value(MANIFEST.lines(), "mountPath:"), &self.data(pod).display().to_string())
                 .replace(PASSWORDS_PATH, &self.passwords(pod).display().to_string());
             (0..MAX_PODS).fold(argument, |text, it| text.replace(&name(it), &self.pods[it].address.to_string()))

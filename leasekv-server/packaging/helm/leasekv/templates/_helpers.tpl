@@ -25,10 +25,20 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ include "leasekv.releaseLabels" . }}
 {{- end }}
 
-{{/* Without a `name` label, so that no selector for members matches, also not that of another release. */}}
+{{/* The jobs have no `name` label, so that no selector for members matches, also not that of another release. */}}
 {{- define "leasekv.backupLabels" -}}
 app.kubernetes.io/component: backup
 {{ include "leasekv.releaseLabels" . }}
+{{- end }}
+
+{{- define "leasekv.upgradeCheckLabels" -}}
+app.kubernetes.io/component: upgrade-check
+{{ include "leasekv.releaseLabels" . }}
+{{- end }}
+
+{{/* After `helm upgrade --reuse-values` from 0.11.0, the value is missing. */}}
+{{- define "leasekv.updateStrategy" -}}
+{{ .Values.updateStrategy | default "RollingUpdate" }}
 {{- end }}
 
 {{- define "leasekv.image" -}}
@@ -52,7 +62,7 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 leasekv/{{ .Release.Namespace }}/{{ include "leasekv.fullname" . }}
 {{- end }}
 
-{{/* The fields that the pods of members and of backups share. */}}
+{{/* The fields that the pods of members and of jobs share. */}}
 {{- define "leasekv.podSpec" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false

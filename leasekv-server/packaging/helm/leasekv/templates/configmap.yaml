@@ -7,6 +7,7 @@ metadata:
     {{- include "leasekv.labels" . | nindent 4 }}
 data:
   # Replaces the image's config file, so that the manual's commands with --config work in a pod. The server does not read it.
+  # With this `listen`, they connect to 127.0.0.1, which every pod has, also in an IPv6 cluster.
   server.conf: |
     data = /data
     listen = 0.0.0.0:7001

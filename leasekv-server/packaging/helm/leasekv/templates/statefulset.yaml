@@ -12,12 +12,18 @@ spec:
   replicas: {{ int .Values.replicaCount }}
   # No member is ready before the others run.
   podManagementPolicy: Parallel
-  # A change restarts no pod: follow "Upgrade" in docs/server/kubernetes.md. A rolling update of parallel pods would stop
-  # one member while another is not ready.
   updateStrategy:
+    {{- if eq (include "leasekv.updateStrategy" .) "OnDelete" }}
+    # A change restarts no pod: replace them as docs/server/kubernetes.md says.
     type: OnDelete
-    # Removes the default from a StatefulSet that exists already.
+    # Removes this field from a StatefulSet that exists already.
     rollingUpdate: null
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate:
+      # Without this field, a pod that is deleted during an update may return with the former template.
+      partition: 0
+    {{- end }}
   selector:
     matchLabels:
       {{- include "leasekv.selectorLabels" . | nindent 6 }}
@@ -60,9 +66,10 @@ spec:
           args:
             - --members={{ include "leasekv.members" . }}
             - --advertise=$(POD_NAME).$(POD_NAMESPACE).svc:7001
-            - --listen=0.0.0.0:7001
-            - --listen-standalone=0.0.0.0:6379
-            - --http=0.0.0.0:7080
+            # These accept both IPv4 and IPv6.
+            - --listen=[::]:7001
+            - --listen-standalone=[::]:6379
+            - --http=[::]:7080
             - --data=/data
             - --password-file=/secrets/passwords/members
             - --second-password-file=/secrets/passwords/second
