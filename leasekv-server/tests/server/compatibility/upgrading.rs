@@ -29,8 +29,10 @@ const EIGHTH_RELEASE: &str = "0.7.0";
 const NINTH_RELEASE: &str = "0.8.0";
 const TENTH_RELEASE: &str = "0.9.0";
 const ELEVENTH_RELEASE: &str = "0.10.0";
+const TWELFTH_RELEASE: &str = "0.11.0";
 /// The releases that have today's log version and disk format.
-const SAME_FORMATS: [&str; 5] = [SEVENTH_RELEASE, EIGHTH_RELEASE, NINTH_RELEASE, TENTH_RELEASE, ELEVENTH_RELEASE];
+const SAME_FORMATS: [&str; 6] =
+    [SEVENTH_RELEASE, EIGHTH_RELEASE, NINTH_RELEASE, TENTH_RELEASE, ELEVENTH_RELEASE, TWELFTH_RELEASE];
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 8";
@@ -347,6 +349,12 @@ fn an_update_from_the_eleventh_release_loses_nothing() {
     update_with_the_same_formats(ELEVENTH_RELEASE);
 }
 
+#[test]
+#[ignore = "builds the twelfth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_twelfth_release_loses_nothing() {
+    update_with_the_same_formats(TWELFTH_RELEASE);
+}
+
 fn update_with_the_same_formats(release: &str) {
     let cluster = old_cluster(release);
     (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_8));
@@ -462,6 +470,12 @@ fn members_of_the_tenth_release_stay_equal_under_random_commands() {
 #[ignore = "builds the eleventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_eleventh_release_stay_equal_under_random_commands() {
     assert_equal_under_random_commands(ELEVENTH_RELEASE, HAS_VERSION_8);
+}
+
+#[test]
+#[ignore = "builds the twelfth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_of_the_twelfth_release_stay_equal_under_random_commands() {
+    assert_equal_under_random_commands(TWELFTH_RELEASE, HAS_VERSION_8);
 }
 
 /// `has_switched` is the release's message about its log version.
