@@ -7,7 +7,8 @@
 //!
 //! A peer's address may have changed, so a link tries up to three addresses, one after the other: the one that the peer
 //! has announced in its handshake, the one in the Raft configuration, and the one in `--peers`. A host name may resolve
-//! to several IP addresses, which are also tried one after the other. One pass over all addresses is a *round*.
+//! to several IP addresses, which are also tried one after the other. One pass over all addresses is a *round*. If a
+//! lookup fails or is slow, the name's last known IP addresses are used, so that an outage of DNS does not stop the cluster.
 //!
 //! Connection attempts have short timeouts, because after a partition a new attempt succeeds sooner than TCP's
 //! retransmissions would. A distant or overloaded peer might never answer that quickly. So every fourth round has
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use log::{Level, info, log};
+use log::{Level, info, log, warn};
 use mio::{Interest, Token};
 
 use super::checksums;
@@ -120,8 +121,10 @@ struct Link {
     address: String,
     /// The IP addresses of `address` that are left to try. They are taken from the end.
     untried: Vec<SocketAddr>,
-    /// The host name that was last resolved successfully, and its IP addresses.
-    found: Option<(String, Vec<SocketAddr>)>,
+    /// The result of the last successful lookup for each host name in `addresses`.
+    found: BTreeMap<String, Vec<SocketAddr>>,
+    /// Whether it is logged that lookups of a name in `found` fail.
+    is_lookup_failure_logged: bool,
     /// The IP address at which the link was last open. It is tried first.
     last_reached: Option<SocketAddr>,
     is_looking_up: bool,
@@ -583,7 +586,8 @@ impl Link {
             address: addresses[0].clone(),
             addresses,
             untried: Vec::new(),
-            found: None,
+            found: BTreeMap::new(),
+            is_lookup_failure_logged: false,
             last_reached: None,
             is_looking_up: false,
             peer_up_until: Time::ZERO,
@@ -622,37 +626,43 @@ impl Link {
 
     /// Whether an earlier lookup has found IP addresses for the present address.
     fn has_resolved(&self) -> bool {
-        (self.found.as_ref()).is_some_and(|(name, _)| *name == self.address)
+        self.found.contains_key(&self.address)
     }
 
     /// Ends the wait for a lookup. The next attempt uses the IP addresses that were last found for the current name,
     /// beginning with the one that last worked. If there are none, it looks the name up again.
     fn use_resolved(&mut self, now: Time) {
-        if let Some((_, all)) = self.found.as_ref().filter(|_| self.has_resolved()) {
+        if let Some(all) = self.found.get(&self.address) {
             self.untried = all.iter().rev().copied().collect();
             self.untried.sort_by_key(|address| Some(*address) == self.last_reached);
         }
         self.state = State::Closed(now);
     }
 
-    /// Records the result of a DNS lookup. If the link is waiting for the result, it goes on to connect, or treats a
-    /// failed lookup as a failed attempt.
+    /// Records the result of a DNS lookup. If the link is waiting for the result, it goes on to connect. A failed lookup
+    /// is a failed attempt only if the name has never been resolved.
     fn finish_lookup(&mut self, name: String, found: io::Result<Vec<SocketAddr>>, now: Time, peers: &mut Peers) {
         self.is_looking_up = false;
-        let is_waiting = matches!(self.state, State::Resolving(_));
         let problem = match found {
-            Ok(all) if all.is_empty() => "the host name does not resolve".to_owned(),
-            Err(error) => error.to_string(),
+            Ok(all) if all.is_empty() => Some("the host name does not resolve".to_owned()),
+            Err(error) => Some(error.to_string()),
             Ok(all) => {
-                self.found = Some((name, all));
-                if is_waiting {
-                    self.use_resolved(now);
-                }
-                return;
+                self.found.retain(|known, _| self.addresses.contains(known));
+                self.found.insert(name.clone(), all);
+                None
             }
         };
-        if is_waiting {
-            self.close_and_retry(now, &problem.into(), peers);
+        if self.found.contains_key(&name) && name == self.addresses[0] {
+            let is_logged = std::mem::replace(&mut self.is_lookup_failure_logged, problem.is_some());
+            if let Some(problem) = problem.as_ref().filter(|_| !is_logged) {
+                warn!("using the last known IP addresses of member {} at {name}: {problem}", self.to);
+            }
+        }
+        if matches!(self.state, State::Resolving(_)) {
+            match problem {
+                Some(problem) if !self.has_resolved() => self.close_and_retry(now, &problem.into(), peers),
+                _ => self.use_resolved(now),
+            }
         }
     }
 
@@ -848,6 +858,24 @@ mod tests {
         }
         assert_eq!(tried, [all[1], all[0], all[2]]);
         assert_eq!(peers.link(Id(2)), LinkState::Unreachable);
+    }
+
+    #[test]
+    fn a_failed_lookup_uses_the_last_result_for_the_same_name() {
+        let names = ["b.example:1", "c.example:1", "d.example:1"];
+        let (mut links, mut peers) = links_to(&names);
+        let mut look_up = |name: &str, found: Option<u8>| {
+            let link = &mut links.links[0];
+            (link.state, link.address) = (State::Resolving(at(0)), name.to_owned());
+            let found = found.map(|last| vec![SocketAddr::from(([192, 0, 2, last], 1))]);
+            link.finish_lookup(name.to_owned(), found.ok_or(ErrorKind::Other.into()), at(0), &mut peers);
+            link.untried.pop().map(|address| address.ip().to_string())
+        };
+        for (name, last) in [(names[0], 1), (names[0], 2), (names[1], 3)] {
+            assert_eq!(look_up(name, Some(last)), Some(format!("192.0.2.{last}")));
+        }
+        let used = names.map(|name| look_up(name, None));
+        assert_eq!(used.each_ref().map(Option::as_deref), [Some("192.0.2.2"), Some("192.0.2.3"), None]);
     }
 
     fn at(ms: u64) -> Time {

@@ -7,6 +7,7 @@ use crate::addresses::free_addresses;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, STANDALONE, release, wait_until};
 use crate::proxy::Proxy;
+use crate::stalls::Stalls;
 
 /// Three members, each of which the others reach through a proxy.
 fn behind_proxies() -> (Cluster, Vec<Proxy>) {
@@ -42,6 +43,30 @@ fn write_to_all(cluster: &Cluster, value: &str) {
 
 fn count_in_logs(cluster: &Cluster, text: &str) -> usize {
     (0..3).map(|it| cluster.log(it).matches(text).count()).sum()
+}
+
+#[test]
+fn links_are_opened_again_while_the_resolver_fails() {
+    let (stalls, addresses, mut cluster) = (Stalls::build(), free_addresses(3), Cluster::launch(0, &[], None));
+    let proxies: Vec<Proxy> = addresses.iter().copied().map(Proxy::start).collect();
+    let names = Vec::from_iter(proxies.iter().map(|it| format!("kv.test:{}", it.address.port())));
+    stalls.resolve_names();
+    cluster.set_shell_prelude(&stalls.prelude());
+    for (address, name) in addresses.into_iter().zip(&names) {
+        let position = cluster.add(address);
+        cluster.spawn(position, &["--insecure", "--advertise", name, "--members", &names.join(",")]);
+    }
+    (0..3).for_each(|position| cluster.await_log(position, "] ready: "));
+    wait_until("all links are open", || (count_in_logs(&cluster, "linked to member") >= 6).then_some(()));
+
+    stalls.fail_names();
+    for value in ["first", "second"] {
+        let before = count_in_logs(&cluster, "linked to member");
+        proxies.iter().for_each(Proxy::reset);
+        wait_until("six links are new", || (count_in_logs(&cluster, "linked to member") >= before + 6).then_some(()));
+        write_to_all(&cluster, value);
+    }
+    assert!((1..=6).contains(&count_in_logs(&cluster, "using the last known IP addresses")));
 }
 
 #[test]

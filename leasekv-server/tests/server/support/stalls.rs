@@ -86,6 +86,12 @@ impl Stalls {
         fs::write(self.0.path().join("names"), "").expect("a file");
     }
 
+    /// From now on, each lookup of such a name fails at once.
+    #[allow(dead_code, reason = "only `server` uses it")]
+    pub(crate) fn fail_names(&self) {
+        fs::remove_file(self.0.path().join("names")).expect("they resolve");
+    }
+
     /// Lets the opening of a file hang until the returned marker is removed.
     pub(crate) fn hang_file(path: &str) -> PathBuf {
         let marker = PathBuf::from(format!("{path}.hang"));
