@@ -17,6 +17,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         [
             a_reload_refuses_an_unsupported_algorithm_in_plain_words,
             a_start_and_a_single_server_only_warn,
+            the_advice_for_an_unusable_key_works,
             status_notes_an_unsupported_algorithm
         ]
     )
@@ -111,6 +112,29 @@ fn a_reload_refuses_an_unsupported_algorithm_in_plain_words() {
         let line = reload(&cluster);
         assert!(line.contains(outcome) && !line.contains("0x"), "{chain:?}: {line}");
         assert_eq!(line.contains("keeping the previous ones"), !outcome.contains("changed"), "{chain:?}: {line}");
+    }
+}
+
+fn the_advice_for_an_unusable_key_works() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let openssl = |line: &str| {
+        let output = child::command("openssl").args(line.split(' ')).current_dir(&directory).output();
+        assert!(output.expect("it runs").status.success(), "{line}");
+    };
+    issue(directory.path(), &[(P256, ""), (P256, "")]);
+    let cluster = start(1, directory.path());
+    // Java's keytool exports such keys.
+    openssl("ec -in key -no_public -out bare");
+    openssl("pkcs8 -topk8 -nocrypt -in bare -out key");
+    let line = reload(&cluster);
+    let advice = &line[line.find("openssl ").expect("a command")..].trim_end()["openssl ".len()..];
+    openssl(&advice.replace("KEY", "key").replace("COPY", "copy"));
+    fs::rename(directory.path().join("copy"), directory.path().join("key")).expect("a file");
+    assert!(reload(&cluster).contains("reloaded"));
+
+    for (bits, outcome) in [(2560, "RSA with 2048, 3072 or 4096 bits"), (3072, "the certificate has changed")] {
+        issue(directory.path(), &[(P256, ""), (&format!("rsa:{bits}"), "")]);
+        assert!(reload(&cluster).contains(outcome), "{bits}");
     }
 }
 

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::fs::OFlags;
 
@@ -29,6 +30,23 @@ impl Source<'_> {
             Some(ReadResult::Error(text)) => Err(io::Error::other(text.clone())),
             Some(ReadResult::NotRegular) | None => Err(io::ErrorKind::InvalidInput.into()),
         }
+    }
+}
+
+/// Distinguishes a file that was rewritten in place, which keeps its ID, from one that has replaced it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FileId {
+    device: u64,
+    inode: u64,
+    /// Needed because inode numbers are reused. `None` if the file system does not record it.
+    created: Option<SystemTime>,
+}
+
+impl FileId {
+    /// Follows symbolic links. Returns `None` if the file cannot be found.
+    pub(crate) fn of(path: &Path) -> Option<FileId> {
+        let metadata = path.metadata().ok()?;
+        Some(FileId { device: metadata.dev(), inode: metadata.ino(), created: metadata.created().ok() })
     }
 }
 
@@ -53,6 +71,10 @@ impl FileContents {
         let found =
             |path| read_regular_file(path, max_bytes).unwrap_or_else(|error| ReadResult::Error(error.to_string()));
         FileContents(paths.into_iter().map(|path| (path.clone(), found(path))).collect())
+    }
+
+    pub(crate) fn ends_with_newline(&self, path: &Path) -> bool {
+        matches!(self.0.get(path), Some(ReadResult::Bytes(bytes)) if bytes.ends_with(b"\n"))
     }
 
     /// Returns the copies as a [`Source`] for the parsers. Fails if any path was not a regular file, such as a pipe, a

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::fatal::Fatal;
-use super::files::Source;
+use super::files::{FileId, Source};
 use super::options::GivenOptions;
 use super::password::read_text;
 use super::values::read_path;
@@ -16,6 +16,8 @@ pub struct UsersFile {
     pub(crate) path: PathBuf,
     pub(crate) users: Users,
     pub(crate) warnings: Vec<String>,
+    /// The file's ID, if it ended with a newline.
+    pub(crate) terminated_file: Option<FileId>,
 }
 
 impl UsersFile {
@@ -30,9 +32,11 @@ impl UsersFile {
     }
 
     pub(crate) fn read(source: Source<'_>, path: &Path) -> Result<UsersFile, Fatal> {
+        let id = FileId::of(path);
         let (origin, text) = read_text(source, "--users-file", path)?;
         let with_origin = |text| format!("{origin}: {text}");
         let (users, warnings) = Users::parse(&text).map_err(with_origin)?;
-        Ok(UsersFile { path: path.to_owned(), users, warnings: warnings.into_iter().map(with_origin).collect() })
+        let warnings = warnings.into_iter().map(with_origin).collect();
+        Ok(UsersFile { path: path.to_owned(), users, warnings, terminated_file: id.filter(|_| text.ends_with('\n')) })
     }
 }

@@ -8,10 +8,15 @@
 //! from that client until its requests can run again (backpressure). The exception is a client that is blocked in a
 //! command such as `BLPOP`: the server keeps reading, to notice if that client disconnects (see [`must_read_ahead`]).
 //!
+//! A TLS handshake costs as much as hundreds of requests, and thousands of clients may connect at once after a failover.
+//! So handshakes wait in a queue, and get at most about half of the event loop's time while others have work.
+//!
 //! A connection is identified by its *index* in the table of [`Connections`].
 
+use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use super::closing::{close, close_now, indices_where, unblock_if_closed};
 use super::copies::Waiters;
@@ -35,6 +40,8 @@ const READ_BYTES: Budget = Budget { usual: 256 << 10, least: 256 };
 /// The maximum number of reads from each peer's connection in [`Input::read_members`]. The limit keeps a peer that
 /// never stops sending from holding up the event loop.
 const CATCH_UP_READS: usize = 256;
+/// The time that TLS handshakes may take in a turn that has little else to do.
+const MIN_HANDSHAKE_TIME: Duration = Duration::from_millis(1);
 
 /// The receiving side of all connections.
 #[derive(Debug)]
@@ -45,17 +52,28 @@ pub(super) struct Input {
     ready: Vec<usize>,
     /// The indices of connections from which reading is suspended.
     paused: Vec<usize>,
+    /// The indices of connections that may have data for their TLS handshake. Those that have begun it come first.
+    handshakes: VecDeque<usize>,
+    /// When the last turn stopped serving `handshakes`, if it left some.
+    handshakes_left_at: Option<Time>,
     /// This member's outgoing connections to its peers. Input from a peer updates the state of the link to that peer.
     links: Arc<Mutex<Links>>,
 }
 
 impl Input {
     pub(super) fn new(links: Arc<Mutex<Links>>) -> Input {
-        Input { buffer: vec![0; READ_BYTES.get()], ready: Vec::new(), paused: Vec::new(), links }
+        Input {
+            buffer: vec![0; READ_BYTES.get()],
+            ready: Vec::new(),
+            paused: Vec::new(),
+            handshakes: VecDeque::new(),
+            handshakes_left_at: None,
+            links,
+        }
     }
 
     pub(super) fn is_any_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !self.ready.is_empty() || !self.handshakes.is_empty()
     }
 
     fn mark_ready(&mut self, connection: &mut Connection) {
@@ -77,8 +95,30 @@ impl Input {
     /// `waiters`.
     pub(super) fn read_ready(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
         for index in std::mem::take(&mut self.ready) {
-            self.serve_ready_connection(index, shared, output, waiters);
+            match shared.connections.get(index).map(|it| &it.stream).filter(|stream| stream.is_in_handshake()) {
+                Some(stream) if stream.has_begun_tls() => self.handshakes.push_front(index),
+                Some(_) => self.handshakes.push_back(index),
+                None => self.serve_ready_connection(index, shared, output, waiters),
+            }
         }
+        if !self.handshakes.is_empty() {
+            self.advance_handshakes(shared, output, waiters);
+        }
+    }
+
+    /// Serves queued TLS handshakes for as long as all other work has taken since the last turn left some, but for at
+    /// least [`MIN_HANDSHAKE_TIME`]. With a fixed time, a busy server would let new clients time out.
+    fn advance_handshakes(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
+        let began = shared.node.now();
+        let others_took = self.handshakes_left_at.map_or(Duration::ZERO, |at| began.since(at));
+        let (until, mut now) = (began + others_took.max(MIN_HANDSHAKE_TIME), began);
+        while now < until
+            && let Some(index) = self.handshakes.pop_front()
+        {
+            self.serve_ready_connection(index, shared, output, waiters);
+            now = shared.node.now();
+        }
+        self.handshakes_left_at = (!self.handshakes.is_empty()).then_some(now);
     }
 
     /// Reads the backlog that the other members have sent during a long turn, such as one that ran an expensive

@@ -9,6 +9,11 @@
 //! and with the symbolic links that Kubernetes swaps. A half-written file can look valid, so a change is applied only
 //! after two consecutive reads have returned the same bytes.
 //!
+//! A writer may pause for longer than that, or fail. A users file that ends within a line is dangerous, because a line's
+//! restrictions usually follow its grants, as in `+@all -@dangerous`. So that file counts as *cut short*, and is not
+//! applied, if the same inode ended with a newline before and no longer does. A file that has replaced the old one is
+//! taken as complete, because Secrets often have no final newline.
+//!
 //! A [`Reloader`] runs the reads of one group, and produces a [`Reload`] when there are new contents to apply.
 //! [`Reloaders`] holds the reloaders of a running server. A read that is caused by `--reload-on-change`, and not by
 //! SIGHUP, is called a *check for changes*. To *watch* files is to run these checks.
@@ -25,7 +30,7 @@ use super::closing::unblock_if_closed;
 use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::rights::Users;
-use crate::server::config::files::FileContents;
+use crate::server::config::files::{FileContents, FileId};
 use crate::server::config::password::{Password, standalone_passwords};
 use crate::server::config::settings::Settings;
 use crate::server::config::users::UsersFile;
@@ -108,6 +113,8 @@ struct ReadResult {
     raw_files: Arc<FileContents>,
     /// `None` if a check for changes has found nothing to apply.
     outcome: Option<Outcome>,
+    /// For the users file, its ID and whether it ends with a newline.
+    users_file: Option<(FileId, bool)>,
 }
 
 impl Group {
@@ -161,6 +168,9 @@ struct ReadHistory {
     /// be accepted later. For example, a certificate may not be valid yet, or it may be rejected only while this member
     /// has peers.
     may_be_accepted_later: bool,
+    /// The ID that the users file had when it last ended with a newline. A signal forgets it, so that the operator can
+    /// load a file that lacks the newline on purpose.
+    terminated_file: Option<FileId>,
 }
 
 impl ReadHistory {
@@ -229,6 +239,11 @@ impl Reloader {
             .map(|problem| self.group.affected_files(problem, settings))
     }
 
+    /// Whether this reloader has refused TLS files that are well-formed, and that a restart may therefore load.
+    fn has_refused_certificate(&self) -> bool {
+        self.group == Group::Tls && self.history.may_be_accepted_later
+    }
+
     /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
     fn time_until_due(&self) -> Option<Duration> {
         match self.deadline {
@@ -286,9 +301,12 @@ impl Reloader {
         self.abandoned.extend(self.reader.take());
         let (group, settings, history) = (self.group.clone(), settings.clone(), self.history.clone());
         let read = move || {
+            // Get the ID first. If the file is replaced in between, the next read then finds another ID.
+            let users = if let Group::Users(path) = &group { FileId::of(path).map(|id| (id, path)) } else { None };
             let raw_files = Arc::new(FileContents::read(group.files(&settings), max_bytes));
+            let users_file = users.map(|(id, path)| (id, raw_files.ends_with_newline(path)));
             let is_due = trigger == Trigger::Signal || history.is_due(&raw_files);
-            ReadResult { outcome: is_due.then(|| group.parse(&raw_files, &settings)), raw_files }
+            ReadResult { outcome: is_due.then(|| group.parse(&raw_files, &settings)), raw_files, users_file }
         };
         match thread::Builder::new().name("reload".to_owned()).spawn(read) {
             Ok(reader) => (self.reader, self.deadline) = (Some(reader), Some(system::now() + TIMEOUT)),
@@ -300,7 +318,7 @@ impl Reloader {
     /// error for the same contents.
     fn finish_read(
         &mut self,
-        ReadResult { raw_files, outcome }: ReadResult,
+        ReadResult { raw_files, outcome, users_file }: ReadResult,
         apply: impl FnOnce(Reload) -> Result<(), String>,
     ) {
         let is_first = self.history.last.replace(Arc::clone(&raw_files)).is_none();
@@ -309,10 +327,22 @@ impl Reloader {
         if is_first && outcome.is_none() && raw_files.source().is_err() {
             self.history.tried = Some(Arc::clone(&raw_files));
         }
+        match users_file {
+            Some((id, true)) => self.history.terminated_file = Some(id),
+            _ if self.trigger == Trigger::Signal => self.history.terminated_file = None,
+            _ => {}
+        }
+        let is_cut_short = self.history.terminated_file.is_some_and(|id| users_file == Some((id, false)));
         let Some(outcome) = outcome else { return };
         let (trigger, earlier, is_valid) = (self.trigger, self.refusal.take(), outcome.is_ok());
         let skips_if_unchanged = trigger == Trigger::Change && earlier.is_none();
-        let apply = |contents| apply(Reload { contents, trigger, skips_if_unchanged });
+        let apply = |contents| match contents {
+            Contents::Users(file) if is_cut_short => Err(format!(
+                "--users-file {}: it has lost its final newline, so it may be cut short. Complete it, or end it with a newline",
+                printable(&file.path.to_string_lossy())
+            )),
+            _ => apply(Reload { contents, trigger, skips_if_unchanged }),
+        };
         self.refusal = outcome.and_then(|contents| contents.map_or(Ok(()), apply)).err();
         let is_retry = trigger == Trigger::Change && self.history.tried.as_ref() == Some(&raw_files);
         if let Some(problem) = &self.refusal
@@ -377,7 +407,7 @@ impl Reload {
                     return Ok(());
                 }
                 // Postpone a certificate that is not valid yet if a check for changes has found it, because later
-                // checks will try it again. A reload after SIGHUP is not retried, so it must take effect now.
+                // checks will try it again. A reload after SIGHUP is not retried, so only a flaw stops it.
                 if trigger == Trigger::Change {
                     tls.check_not_premature(&new, files)?;
                 }
@@ -409,10 +439,13 @@ pub(super) struct Reloaders {
 }
 
 impl Reloaders {
-    pub(super) fn new(tls: Option<Tls>, users: Option<PathBuf>, links: Arc<Mutex<Links>>) -> Reloaders {
-        let groups =
-            [Group::Tls, Group::Passwords, Group::StandalonePasswords].into_iter().chain(users.map(Group::Users));
-        Reloaders { reloaders: groups.map(Reloader::new).collect(), tls, links }
+    pub(super) fn new(tls: Option<Tls>, users: Option<&UsersFile>, links: Arc<Mutex<Links>>) -> Reloaders {
+        let mut reloaders = Vec::from([Group::Tls, Group::Passwords, Group::StandalonePasswords].map(Reloader::new));
+        reloaders.extend(users.map(|file| Reloader {
+            history: ReadHistory { terminated_file: file.terminated_file, ..ReadHistory::default() },
+            ..Reloader::new(Group::Users(file.path.clone()))
+        }));
+        Reloaders { reloaders, tls, links }
     }
 
     pub(super) fn watch(&mut self, settings: &Settings) {
@@ -457,6 +490,7 @@ impl Reloaders {
         }
         shared.metrics.failed_reloads =
             self.reloaders.iter().filter_map(|it| it.failed_files(&shared.settings)).collect();
+        shared.metrics.has_refused_certificate = self.reloaders.iter().any(Reloader::has_refused_certificate);
     }
 }
 
@@ -525,6 +559,7 @@ mod tests {
             thread::spawn(move || ReadResult {
                 outcome: receiver.recv().ok().and(None),
                 raw_files: Arc::new(FileContents::read([], 0)),
+                users_file: None,
             }),
         )
     }
@@ -577,6 +612,38 @@ mod tests {
         write(3);
         reloader.request();
         assert_eq!([(); 3].map(|()| search(&mut reloader, Ok(()), || ())), [Some(3), None, None]);
+    }
+
+    #[test]
+    fn a_users_file_that_loses_its_newline_in_place_is_loaded_only_at_a_signal_or_once_it_is_replaced() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [path, copy] = ["users", "copy"].map(|name| directory.path().join(name));
+        let mut reloader = Reloader::new(Group::Users(path.clone()));
+        for (how, last_line, is_loaded) in [
+            ("in place", "user a on +@all -flushall\n", true),
+            ("in place", "user a on +@all", false),
+            ("in place", "user a on +@all -flushdb", false),
+            ("in place", "user a on +@all -flushdb\n", true),
+            // The same bytes in another file are no change, but that file is protected from now on.
+            ("rename", "user a on +@all -flushdb\n", false),
+            ("in place", "user a on +@all", false),
+            ("rename", "user a on +@all", true),
+            ("in place", "user b on", true),
+            ("in place", "user c on\n", true),
+            ("signal", "user d on", true),
+            ("in place", "user e on", true),
+        ] {
+            let text = format!("user default off\n{last_line}");
+            std::fs::write(if how == "rename" { &copy } else { &path }, text).expect("a file");
+            match how {
+                "rename" => std::fs::rename(&copy, &path).expect("a file"),
+                "signal" => reloader.request(),
+                _ => {}
+            }
+            let loaded = [(); 3].map(|()| search(&mut reloader, Ok(()), || ()));
+            assert_eq!(loaded.iter().flatten().count(), usize::from(is_loaded), "{how}: {last_line:?}");
+            assert_eq!(failed_files(&reloader).is_some(), !is_loaded && how == "in place", "{how}: {last_line:?}");
+        }
     }
 
     #[test]

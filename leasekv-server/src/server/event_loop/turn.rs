@@ -118,10 +118,10 @@ impl Server {
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
         let housekeeping = Housekeeping::new(node.now());
         let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
-        let users_path = users.as_ref().map(|file| file.path.clone());
+        let reloaders = Reloaders::new(tls.clone(), users.as_ref(), Arc::clone(&links));
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;
-        shared.metrics.tls.clone_from(&tls);
+        shared.metrics.tls = tls;
         // Commands that were replayed from the log at startup must not show in the statistics.
         shared.metrics.reset_all(&shared.node, &shared.connections);
         // Loading a snapshot sets a flag which says that subscribers may have missed messages. Clear the flag, because
@@ -141,7 +141,7 @@ impl Server {
             waiters: Waiters::default(),
             housekeeping,
             inquiry,
-            reloaders: Reloaders::new(tls, users_path, Arc::clone(&links)),
+            reloaders,
             links,
             shutdown: Shutdown::default(),
             turn: Turn::default(),

@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, alg_id};
 use super::x509::{Fields, elements};
 
 /// The advice for a key that ring cannot use.
-pub(super) const KEY_TYPES: &str = "Use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+pub(super) const KEY_TYPES: &str = "Use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048, 3072 or 4096 bits";
 
 /// The part of a certificate chain that uses an unsupported algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -55,6 +55,11 @@ impl Stream {
         matches!(self, Stream::Accepted(stream) if stream.conn.protocol_version().is_some())
     }
 
+    /// Whether the other side has opened this connection, and its TLS handshake is not finished.
+    pub(crate) fn is_in_handshake(&self) -> bool {
+        matches!(self, Stream::Accepted(stream) if stream.conn.is_handshaking())
+    }
+
     /// Whether the socket may have more data after a read that asked for `buffer` bytes and got `filled` bytes. On
     /// plain TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {

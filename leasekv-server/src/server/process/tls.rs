@@ -4,13 +4,15 @@
 //! as a client. If its peers reject that certificate, the error appears only when a new connection is opened, possibly
 //! long after a reload. So at startup and at each reload, a member verifies its own certificate as its peers would. A
 //! *flaw* is a reason why peers would reject the certificate. If every peer is certain to reject the certificate, for
-//! example because it has expired, the flaw is an error for a member that depends on peers. Most other flaws only cause
-//! a warning, because the peers may trust other CAs, or know this member under another name.
+//! example because it has expired, the flaw is an error for a member that depends on peers. At startup, other flaws only
+//! cause a warning, because the peers may trust other CAs, or know this member under another name. A reload has working
+//! files to compare with, so it also refuses any flaw that those lack.
 //!
 //! *Authorities* are the CA certificates in `--tls-ca`.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use log::warn;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -31,6 +33,10 @@ use super::system::TcpStream;
 use crate::server::config::files::Source;
 use crate::server::config::settings::TlsFiles;
 use leasekv::text;
+
+/// A certificate that becomes valid within this time has no flaw: the clock of the machine that has just issued it may be
+/// ahead, and links retry until it is valid.
+const ISSUER_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// A shared handle to the TLS configuration. Reloading the certificates affects all clones.
 #[derive(Clone, Debug)]
@@ -98,6 +104,8 @@ enum Flaw {
     /// It lacks this extended key usage.
     Purpose(&'static str),
     Expired,
+    /// It is not valid yet. The peers' clocks may differ.
+    Premature,
     /// It is a CA certificate, which cannot identify a server.
     Authority,
     /// It is not valid for this host. Peers may know the member under another name.
@@ -107,7 +115,7 @@ enum Flaw {
     /// Its chain uses an unsupported algorithm. Peers that trust an intermediate CA directly may never have to verify
     /// that part of the chain.
     Algorithm(Unsupported),
-    /// Any other error. Peers may still accept the certificate, for example because their clocks differ.
+    /// Any other error. Peers may still accept the certificate.
     Other(String),
 }
 
@@ -126,43 +134,47 @@ fn flaw_as_client(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>
 }
 
 impl OwnCertificate {
-    /// Checks whether this certificate may replace the `present` one in a reload.
+    /// Checks whether these files may replace the `present` ones in a reload of the member at `address`.
     ///
-    /// Rejects an incomplete CA rotation, in which `--tls-ca` accepts the present certificate but not the new one. The
-    /// peers probably have the same CA file, and would reject the new certificate too. Open links are not affected, so
-    /// the mistake would stay hidden until the next network fault.
-    ///
-    /// Also rejects a change to an unsupported algorithm. At startup, such an algorithm only causes a warning, because
-    /// there is no working certificate to keep.
-    fn check_successor_of(&self, present: &OwnCertificate) -> Result<(), String> {
-        if let (Some(unsupported), None) = (self.unsupported, present.unsupported) {
-            return Err(self.refusal(&Flaw::Algorithm(unsupported)));
+    /// Rejects a flaw that the present files lack, such as a missing name or an incomplete CA rotation. The peers probably
+    /// have the same CA file, and would find the same flaw. Open links are not affected, so the mistake would stay hidden
+    /// until the next restart or network fault.
+    fn check_successor_of(&self, present: &OwnCertificate, address: &str) -> Result<(), String> {
+        let accepted = present.flaws(address);
+        // Such files are not worth keeping. Also, verification stops at that flaw, so their other flaws are unknown.
+        if accepted.iter().any(Flaw::is_certain) {
+            return Ok(());
         }
-        if self.has_unknown_issuer && flaw_as_client(&*self.as_client, &present.chain).is_none() {
-            let advice = "First add its authority to that file on all members";
-            return Err(file_error(
-                &self.path,
-                format!("other members would refuse this certificate: {}. {advice}", Flaw::Issuer),
-            ));
+        match self.flaws(address).iter().find(|flaw| !accepted.contains(flaw)) {
+            Some(flaw @ Flaw::Issuer) => {
+                Err(format!("{}. First add its authority to that file on all members", self.refusal(flaw)))
+            }
+            Some(flaw) => Err(self.refusal(flaw)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Verifies the certificate twice: as a client certificate, and as the certificate of a server at `address`.
     /// Returns all flaws.
     fn flaws(&self, address: &str) -> Vec<Flaw> {
-        let (own, intermediates, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
+        let (own, intermediates, now) = (&self.chain[0], &self.chain[1..], UnixTime::now().as_secs());
+        // Verify a chain that is not valid yet as of the start of its validity, which would otherwise hide other flaws.
+        let valid_at = expiry::valid_from(&self.chain).map_or(now, |from| now.max(from.max(0).cast_unsigned()));
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(valid_at));
         let mut flaws = Vec::new();
-        let client = self.as_client.verify_client_cert(own, intermediates, now);
+        let client = self.as_client.verify_client_cert(own, intermediates, time);
         flaws.extend(client.err().and_then(|it| Flaw::of(it, "clientAuth")));
         if let (Ok(name), Ok(parsed)) = (server_name(address), ParsedCertificate::try_from(own)) {
-            let server = (self.as_server).verify_server_cert(own, intermediates, &name, &[], now);
+            let server = (self.as_server).verify_server_cert(own, intermediates, &name, &[], time);
             flaws.extend(server.err().and_then(|it| Flaw::of(it, "serverAuth")));
             if verify_server_name(&parsed, &name).is_err() {
                 flaws.push(Flaw::Name(name.to_str().into_owned()));
             }
         }
         flaws.dedup();
+        if valid_at - now > ISSUER_CLOCK_SKEW.as_secs() {
+            flaws.push(Flaw::Premature);
+        }
         if let Some(unsupported) = self.unsupported {
             flaws.retain(|flaw| !matches!(flaw, Flaw::Issuer | Flaw::Algorithm(_)));
             flaws.push(Flaw::Algorithm(unsupported));
@@ -223,6 +235,7 @@ impl std::fmt::Display for Flaw {
                 write!(f, "its extended key usage lacks {purpose}; members both open and accept connections")
             }
             Flaw::Expired => f.write_str("it has expired"),
+            Flaw::Premature => f.write_str("it is not valid yet by this machine's clock"),
             Flaw::Authority => f.write_str(
                 "it is an authority's certificate (CA:TRUE), as `openssl req -x509` makes them by default. Make it again with \
                  -addext basicConstraints=critical,CA:FALSE",
@@ -272,7 +285,7 @@ impl Tls {
             if usage.has_peers
                 && let (Some(new), Some(present)) = (&new.own, &self.configs().own)
             {
-                new.check_successor_of(present)?;
+                new.check_successor_of(present, usage.address)?;
             }
             new.check(usage.address, |flaw| usage.has_peers && flaw.is_certain())?;
         }
@@ -304,7 +317,7 @@ impl Tls {
     ///
     /// If the members would refuse the certificate.
     pub fn check_joiner(&self, address: &str) -> Result<(), String> {
-        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Issuer | Flaw::Algorithm(_) | Flaw::Other(_));
+        let is_fatal = |flaw: &Flaw| flaw.is_certain() || matches!(flaw, Flaw::Name(_));
         self.configs().check(address, is_fatal)
     }
 
@@ -371,9 +384,6 @@ impl Configs {
         let provider = provider();
         let own = certificates(source, &files.certificates)?;
         let key = private_key(source, &files.key)?;
-        if provider.key_provider.load_private_key(key.clone_key()).is_err() {
-            return Err(file_error(&files.key, format!("the key is damaged, or has an unsupported type. {KEY_TYPES}")));
-        }
         let issuers = files.authorities.as_deref().map(|path| certificates(source, path)).transpose()?;
         let contents = [own.clone(), issuers.unwrap_or_default()];
         let expires_at = expiry::of_chain(&own, &contents[1]);
@@ -601,10 +611,16 @@ fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>
             "the key has a passphrase. Make a copy without one: openssl pkey -in KEY -out COPY",
         ));
     }
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
+    let key = PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
         pem::Error::NoItemsFound => file_error(path, "there is no private key in it"),
         _ => file_error(path, error),
-    })
+    })?;
+    if provider().key_provider.load_private_key(key.clone_key()).is_err() {
+        let advice = "An ECDSA key must include its public part, which Java's keytool leaves out. Make a copy with it: \
+                      openssl ec -in KEY -out COPY";
+        return Err(file_error(path, format!("the key is damaged, or has an unsupported type. {KEY_TYPES}. {advice}")));
+    }
+    Ok(key)
 }
 
 fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -754,8 +770,47 @@ mod tests {
             assert_eq!(tls.check_joiner(address).is_err(), stops_joiner, "row {row}");
             let stops = [WITH_STANDBY, IN_CLUSTER].map(|usage| tls.check_member(&Usage { address, ..usage }).is_err());
             assert_eq!(stops, [false, is_certain], "row {row}");
-            assert_eq!(present.adopt(tls.clone(), Some(&Usage { address, ..WITH_STANDBY })).is_err(), is_certain);
             assert_eq!(present.adopt(tls, Some(&Usage { address, ..ALONE })), Ok(()), "row {row}");
+        }
+    }
+
+    #[test]
+    fn a_member_with_peers_reloads_only_flaws_that_its_present_files_have() {
+        type Change = fn(&mut CertificateParams);
+        const NAMELESS: Change = |it| it.subject_alt_names.clear();
+        const EXPIRED: Change = |it| it.not_after = date_time_ymd(2000, 1, 1);
+        fn valid_in<const SECONDS: u64>(params: &mut CertificateParams) {
+            params.not_before = date_time_ymd(1970, 1, 1) + Duration::from_secs(UnixTime::now().as_secs() + SECONDS);
+        }
+        let own = authority("own");
+        let rows: [(Change, Change, Option<&str>); 9] = [
+            (SOUND, SOUND, None),
+            (SOUND, NAMELESS, Some("not valid for the name a")),
+            (NAMELESS, NAMELESS, None),
+            (NAMELESS, SOUND, None),
+            (SOUND, valid_in::<60>, None),
+            (SOUND, valid_in::<600>, Some("not valid yet")),
+            (SOUND, EXPIRED, Some("has expired")),
+            (EXPIRED, EXPIRED, Some("has expired")),
+            (EXPIRED, valid_in::<600>, None),
+        ];
+        for (row, (present, new, refusal)) in rows.into_iter().enumerate() {
+            let error = issued(&own, &[&own], present).adopt(issued(&own, &[&own], new), Some(&WITH_STANDBY)).err();
+            assert_eq!(error.is_some(), refusal.is_some(), "row {row}: {error:?}");
+            assert!(error.unwrap_or_default().contains(refusal.unwrap_or_default()), "row {row}");
+        }
+    }
+
+    #[test]
+    fn a_reload_refuses_authorities_that_lack_the_certificates_issuer() {
+        let old = authority("old");
+        for new in [authority("new"), authority("old")] {
+            let present = issued(&old, &[&old], SOUND);
+            assert!(present.adopt(issued(&old, &[&new], SOUND), Some(&IN_CLUSTER)).is_err());
+            // The manual's rotation.
+            for (issuer, trusted) in [(&old, &[&new, &old][..]), (&new, &[&new, &old]), (&new, &[&new])] {
+                assert_eq!(present.adopt(issued(issuer, trusted, SOUND), Some(&IN_CLUSTER)), Ok(()));
+            }
         }
     }
 

@@ -95,6 +95,8 @@ pub struct Metrics {
     pub(crate) tls: Option<Tls>,
     /// The names of the files whose last reload failed or is hanging.
     pub(crate) failed_reloads: Vec<String>,
+    /// Whether the last reload has refused well-formed TLS files, because other members would refuse the certificate.
+    pub(crate) has_refused_certificate: bool,
     /// The total size of the clients' requests, in bytes.
     pub input_bytes: u64,
     pub output_bytes: u64,
@@ -129,6 +131,7 @@ impl Default for Metrics {
             max_clients: 0,
             tls: None,
             failed_reloads: Vec::new(),
+            has_refused_certificate: false,
             input_bytes: 0,
             output_bytes: 0,
             run_id: system::random(),

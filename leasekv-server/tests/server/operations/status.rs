@@ -203,3 +203,23 @@ fn each_side_of_a_split_brain_has_its_own_members_and_keys() {
         "{text}"
     );
 }
+
+#[test]
+fn a_learner_without_the_users_of_its_cluster_gets_a_note() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [password, users] = [("password", "secret"), ("users", "user default off\n")].map(|(name, text)| {
+        std::fs::write(directory.path().join(name), text).expect("a file");
+        format!("--{name}-file={}", directory.path().join(name).display())
+    });
+    let mut cluster = Cluster::start(1, &[&password, &users]);
+    cluster.set_options(&[&password, "--learner", "--join", &cluster.address(0).to_string()]);
+    let learner = cluster.add(crate::addresses::free_addresses(1)[0]);
+    cluster.spawn(learner, &[]);
+    cluster.await_log(learner, "] ready: ");
+    let notes = |cluster: &Cluster| crate::security::tls::notes_of_status(cluster, &password).concat();
+    assert!(notes(&cluster).contains("has no --users-file"), "{}", notes(&cluster));
+
+    cluster.terminate(learner);
+    cluster.restart_with(learner, &[&users]);
+    assert!(!notes(&cluster).contains("--users-file"), "{}", notes(&cluster));
+}

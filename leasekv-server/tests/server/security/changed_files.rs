@@ -16,6 +16,7 @@ use crate::certificates::Authority;
 use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::security::tls::notes_of_status;
 use crate::stalls::Stalls;
 
 /// A mounted Secret: each file is a link into `..data`, which is a link to the present version.
@@ -183,6 +184,26 @@ fn a_refusal_is_logged_once_and_lasts_until_the_files_are_usable() {
     server.cluster.await_log(0, "file change: reloaded the TLS files for new connections; the certificate has changed");
     server.secret.set(&[("second", "")]);
     wait_until("no reload has failed", || server.info("reload_failed").is_none().then_some(()));
+}
+
+#[test]
+fn a_users_file_that_is_cut_short_grants_nothing_and_status_says_so() {
+    const CUT: &str = "user default on\nuser app on >one ~* +@all";
+    let secret = Secret::new(|to| write(to, &[("first", "first"), ("users", &format!("{CUT} -flushall\n"))]));
+    let (password, users) = (format!("--password-file={}", secret.path("first")), secret.path("users"));
+    let cluster = Cluster::start(1, &[&password, "--users-file", &users, "--reload-on-change"]);
+    let mut app = cluster.client(0);
+    assert_eq!(app.submit(&["AUTH", "app", "one"]), Value::ok());
+
+    fs::write(&users, CUT).expect("a file");
+    cluster.await_log(0, "it has lost its final newline");
+    app.submit(&["FLUSHALL"]).assert_starts_with("NOPERM");
+    assert!(notes_of_status(&cluster, &password).concat().contains(&format!("could not reload {users},")));
+
+    fs::write(&users, format!("{CUT} -flushall -set\n")).expect("a file");
+    cluster.await_log(0, "file change: users: ");
+    app.submit(&["SET", "a", "1"]).assert_starts_with("NOPERM");
+    assert_eq!(notes_of_status(&cluster, &password), [""; 0]);
 }
 
 #[test]

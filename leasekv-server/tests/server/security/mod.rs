@@ -4,5 +4,5 @@ mod audit_log;
 mod changed_files;
 mod credential_renewal;
 mod invalid_connections;
-mod tls;
+pub(crate) mod tls;
 mod users;

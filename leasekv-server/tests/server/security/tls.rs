@@ -14,7 +14,7 @@ use crate::addresses::free_addresses;
 use crate::backup::dump_at::{PROGRAM, command};
 use crate::certificates::Authority;
 use crate::client::{Client, Value, assert_matches, request};
-use crate::cluster::{Cluster, STANDALONE, Transport, wait_until};
+use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, wait_until};
 use crate::operator::run_with_status;
 
 #[test]
@@ -108,6 +108,88 @@ pub(crate) fn notes_of_status(cluster: &Cluster, options: &str) -> Vec<String> {
     report.lines().filter(|line| line.starts_with("note:")).map(str::to_owned).collect()
 }
 
+/// Waits until `status` reports `count` members that have refused their TLS files. It must exit with 1.
+fn report_with_problems(cluster: &Cluster, ca: &str, count: usize) -> String {
+    wait_until("status reports the refusals", || {
+        let output = command(PROGRAM, &format!("status --at {} --tls-ca {ca}", cluster.address(0))).output();
+        let output = output.expect("it runs");
+        let report = String::from_utf8_lossy(&output.stdout).into_owned();
+        (report.matches("refused TLS files").count() == count && output.status.code() == Some(1)).then_some(report)
+    })
+}
+
+#[test]
+fn a_reload_refuses_a_new_flaw_and_status_fails_until_the_files_are_corrected() {
+    let (authority, [own, other]) = (Authority::new(), [(); 2].map(|()| tempfile::tempdir().expect("a directory")));
+    [&own, &other].iter().for_each(|directory| authority.issue(directory.path(), "127.0.0.1"));
+    let ca = other.path().join("ca").display().to_string();
+    let options = tls_options(own.path());
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let mut cluster = Cluster::start_with(3, &options, Some(authority.client_config()));
+    let reload = |cluster: &Cluster| (0..3).for_each(|position| cluster.signal(position, Signal::HUP));
+    let with_wrong_name = || authority.issue(own.path(), "other.example");
+    let with_wrong_authority = || {
+        let foreign = tempfile::tempdir().expect("a directory");
+        Authority::new().issue(foreign.path(), "127.0.0.1");
+        fs::copy(foreign.path().join("ca"), own.path().join("ca")).expect("a file");
+    };
+    let mistakes: [(&dyn Fn(), &str); 2] =
+        [(&with_wrong_name, "not valid for the name 127.0.0.1"), (&with_wrong_authority, "not signed by an authority")];
+    for (make_mistake, flaw) in mistakes {
+        make_mistake();
+        reload(&cluster);
+        report_with_problems(&cluster, &ca, 3);
+        (0..3).for_each(|position| cluster.await_log(position, flaw));
+
+        authority.issue(own.path(), "127.0.0.1");
+        reload(&cluster);
+        assert_eq!(notes_of_status(&cluster, &format!("--tls-ca {ca}")), [""; 0]);
+    }
+    for position in 0..3 {
+        cluster.terminate(position);
+        cluster.restart(position);
+        assert_eq!(notes_of_status(&cluster, &format!("--tls-ca {ca}")), [""; 0]);
+    }
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+}
+
+/// The server is stopped while the input arrives, so that it finds all of it in one turn, in the order of arrival.
+#[test]
+fn a_connected_client_is_served_before_the_handshakes_of_new_ones() {
+    const NEW_CLIENTS: i64 = 200;
+    let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
+    authority.issue(directory.path(), "127.0.0.1");
+    let options = tls_options(directory.path());
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let cluster = Cluster::start_with(1, &options, Some(authority.client_config()));
+    assert_eq!(cluster.submit_with_retries(&["SET", "n", "0"]), Value::ok());
+    let mut connected = cluster.leader_client();
+    let mut new_clients = Vec::from_iter((0..NEW_CLIENTS).map(|_| {
+        let connection = ClientConnection::new(authority.client_config(), "127.0.0.1".try_into().expect("a name"));
+        let socket = TcpStream::connect(cluster.address(0)).expect("it listens");
+        let mut stream = StreamOwned::new(connection.expect("TLS"), socket);
+        stream.conn.write_tls(&mut stream.sock).expect("it is open");
+        stream
+    }));
+    // Each client reads the server's part of the handshake, and keeps its own last message.
+    for stream in &mut new_clients {
+        while stream.conn.is_handshaking() {
+            assert_ne!(stream.conn.read_tls(&mut stream.sock).expect("it is open"), 0);
+            stream.conn.process_new_packets().expect("a valid handshake");
+        }
+    }
+    assert_eq!(connected.submit(&["GET", "n"]), Value::bulk("0"));
+
+    cluster.signal(0, Signal::STOP);
+    let state = format!("/proc/{0}/task/{0}/stat", cluster.process_ids()[0]);
+    wait_until("it has stopped", || fs::read_to_string(&state).ok()?.contains(") T ").then_some(()));
+    new_clients.iter_mut().for_each(|stream| stream.write_all(b"INCR n\r\n").expect("it is open"));
+    connected.send(&request(&["INCR", "n"])).expect("it is open");
+    cluster.signal(0, Signal::CONT);
+    assert_eq!(connected.read().expect("a reply"), Value::Integer(1));
+    await_reply("all are served", || connected.submit(&["GET", "n"]), &Value::bulk(&(NEW_CLIENTS + 1).to_string()));
+}
+
 #[test]
 fn a_certificate_of_a_new_authority_is_adopted_only_together_with_that_authority() {
     let (old, new, directory) = (Authority::new(), Authority::new(), tempfile::tempdir().expect("a directory"));
@@ -126,7 +208,8 @@ fn a_certificate_of_a_new_authority_is_adopted_only_together_with_that_authority
         cluster.signal(position, Signal::HUP);
         cluster.await_log(position, "First add its authority");
     }
-    assert_eq!(notes().matches(&format!("could not reload {cert},")).count(), 2);
+    let report = report_with_problems(&cluster, &ca, 2);
+    assert_eq!(report.matches(&format!("could not reload {cert},")).count(), 2);
     single.signal(0, Signal::HUP);
     single.await_log(0, "the certificate has changed");
 

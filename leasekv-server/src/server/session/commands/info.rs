@@ -338,6 +338,13 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         if shared.metrics.tls.as_ref().is_some_and(Tls::has_unsupported_algorithm) {
             to.add("certificate_unsupported", 1);
         }
+        if shared.metrics.has_refused_certificate {
+            to.add("certificate_refused", 1);
+        }
+        to.add("has_users", u8::from(shared.connections.users.is_some()));
+        if shared.settings.listen_standalone.is_some() {
+            to.add("has_standalone_password", u8::from(!shared.settings.standalone_passwords.is_empty()));
+        }
     }
     if !is_standalone && !shared.metrics.failed_reloads.is_empty() {
         to.add("reload_failed", shared.metrics.failed_reloads.join(" and "));

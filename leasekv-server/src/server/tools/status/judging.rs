@@ -87,8 +87,25 @@ fn judge_cluster(answers: &Answers) -> Report {
         .values()
         .flatten()
         .flat_map(|it| [reload_note(it), issuer_note(it), algorithm_note(it), certificate_note(it)]);
-    let notes: BTreeSet<String> = risks.chain(file_notes.flatten()).collect();
+    let notes: BTreeSet<String> = risks.chain(file_notes.flatten()).chain(login_notes(answers)).collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
+}
+
+/// Returns a note for each member that lacks a way to log in that another member offers.
+fn login_notes(answers: &Answers) -> impl Iterator<Item = String> {
+    let options = [("has_users", "--users-file"), ("has_standalone_password", "--standalone-password-file")];
+    options.into_iter().flat_map(move |(field, option)| {
+        let members_with = move |value| {
+            answers.values().flatten().filter(move |it| it.number(field) == Some(value)).filter_map(|it| it.field("member"))
+        };
+        members_with(0).filter_map(move |member| {
+            let other = members_with(1).next()?;
+            Some(format!(
+                "member {member} has no {option}, so it refuses applications that member {other} accepts. Give all members \
+                 the same file"
+            ))
+        })
+    })
 }
 
 fn reload_note(answer: &Answer) -> Option<String> {
@@ -229,6 +246,8 @@ fn self_reported_problem(answer: &Answer) -> Option<String> {
         Some("memory full: delete keys, or raise --max-memory".to_owned())
     } else if refuses_clients(answer) {
         Some("too many clients: new ones are refused. Close some, or raise --max-clients".to_owned())
+    } else if answer.number("certificate_refused") == Some(1) {
+        Some("refused TLS files: correct them before any restart, which would cut it off. Its log says why".to_owned())
     } else {
         None
     }
@@ -305,6 +324,7 @@ mod tests {
             (["", "disk_short:1", "ready:0"], ["", "disk nearly full", "not ready"], Problem),
             (["maxclients:9\nconnected_clients:9", "maxclients:9", ""], ["too many clients", "", ""], Problem),
             (["maxmemory:500\nused_memory:499", "maxmemory:0\nused_memory:6", ""], ["memory full", "", ""], Problem),
+            (["", "certificate_refused:1", ""], ["", "refused TLS files", ""], Problem),
         ] {
             let report = judge(&answers(changes));
             assert_eq!((problems(&report), report.verdict), (expected.to_vec(), verdict), "{changes:?}");
@@ -375,6 +395,21 @@ mod tests {
             assert!(notes.len() == 1 && notes[0].contains(note) && verdict == Verdict::Healthy, "{field}: {notes:?}");
         }
         assert_eq!(judge(&answers(["bootstrap_warning:the same"; 3])).notes, ["the same"]);
+    }
+
+    #[test]
+    fn a_member_that_lacks_the_logins_of_another_gets_a_note() {
+        for (field, option) in
+            [("has_users", "--users-file"), ("has_standalone_password", "--standalone-password-file")]
+        {
+            let (with, without) = (&*format!("{field}:1"), &*format!("{field}:0"));
+            let Report { notes, verdict, .. } = judge(&answers([with, with, without]));
+            assert!(notes.len() == 1 && notes[0].starts_with(&format!("member 0003 has no {option},")), "{notes:?}");
+            assert_eq!(verdict, Verdict::Healthy);
+            for changes in [[with; 3], [without; 3], [with, with, ""]] {
+                assert_eq!(judge(&answers(changes)).notes, [""; 0]);
+            }
+        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(crate) fn users(member: usize, worker: &str) -> UsersFile {
         "user default on ~* &* +@all\nuser of-{member} on >secret ~own:* +@all\nuser worker >secret +@all {worker}"
     );
     let (users, warnings) = Users::parse(&text).expect("it is valid");
-    UsersFile { path: "users".into(), users, warnings }
+    UsersFile { path: "users".into(), users, warnings, terminated_file: None }
 }
 
 #[derive(Default)]
