@@ -303,6 +303,17 @@ impl Spec {
         matches!(self.op, Op::Flushdb | Op::Flushall)
     }
 
+    /// Whether this request is a FLUSHDB or FLUSHALL, also inside `ONCE`. `args` may have the prefix of a database.
+    pub(super) fn runs_flush(&self, args: &[&[u8]]) -> bool {
+        self.is_flush() || self.op == Op::Once && self.inner(split_prefix(args).1).0.is_flush()
+    }
+
+    /// Whether the leader logs this request only after a [trial](super::keyspace::trial): it is
+    /// [expensive](Self::is_costly), or it is a flush, which the trial moves to the beginning of an entry.
+    pub(crate) fn needs_trial(&self, args: &[&[u8]]) -> bool {
+        self.is_costly(args) || self.runs_flush(args)
+    }
+
     /// Whether this is FUNCTION LOAD, DELETE or FLUSH. The log gets internal writes in their place.
     pub(super) fn changes_libraries(&self) -> bool {
         matches!(self.op, Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad) && self.kind == Kind::Write
