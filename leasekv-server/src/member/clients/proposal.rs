@@ -40,7 +40,7 @@ impl Load {
 
     /// Like [`of_write`](Self::of_write), if `bytes` already includes the padding.
     pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
-        Load { bytes, growth: bytes + args.len() * ARGUMENT_OVERHEAD_BYTES, is_expensive: spec.is_costly(args) }
+        Load { bytes, growth: bytes + args.len() * ARGUMENT_OVERHEAD_BYTES, is_expensive: spec.needs_trial(args) }
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Proposal {
     /// An upper bound on the memory that the writes add to the keyspace, in bytes. The growth from an expensive
     /// request, such as a script, is unknown until its trial, and so is not included before that.
     pub growth: usize,
-    /// Whether any of the requests is [expensive](crate::redis::Spec::is_costly).
+    /// Whether any of the requests is [expensive, or a flush](crate::redis::Spec::needs_trial).
     pub is_expensive: bool,
     /// The replies, if the requests have run in a trial. They are sent once the trial's writes are committed and
     /// applied.
@@ -113,7 +113,7 @@ impl Proposal {
             }
             false => pack(args, &mut self.reads),
         }
-        self.is_expensive |= request.spec.is_costly(args);
+        self.is_expensive |= request.spec.needs_trial(args);
         self.requests.push(request);
     }
 

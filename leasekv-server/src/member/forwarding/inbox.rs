@@ -77,7 +77,7 @@ struct AcceptedParcel {
     /// The numbers of the requests whose replies a client may cache. See [`Appendix::Tracked`].
     tracked: Vec<u64>,
     /// The users with restricted rights who have sent scripts, by the numbers of their requests.
-    requesters: BTreeMap<u64, Requester>,
+    requesters: BTreeMap<u64, Arc<Requester>>,
 }
 
 /// The waiting parcels of one origin, in the order of their arrival. There is at least one.
@@ -167,6 +167,7 @@ impl Inbox {
             Some(Appendix::Tracked(tracked)) => (tracked, BTreeMap::new()),
             Some(Appendix::Accesses(_)) | None => Default::default(),
         };
+        let requesters = requesters.into_iter().map(|(number, requester)| (number, Arc::new(requester))).collect();
         let parcel = AcceptedParcel { next, items: items.into(), writes, logged_bytes: 0, load, tracked, requesters };
         match self.queues.iter_mut().find(|queue| queue.from == from) {
             Some(queue) => queue.parcels.push_back(parcel),
@@ -334,7 +335,11 @@ impl Inbox {
                     trial.keyspace().prefetch_requests(next);
                 }
                 tried_in_parcel += 1;
-                self.try_request(queue.from, parcel, trial);
+                if !self.try_request(queue.from, parcel, trial) {
+                    // A flush must begin an entry. Counting its origin as slow gets it one: the parcels of slow origins
+                    // never follow direct requests or those of quick origins.
+                    return self.put_back(queue, WORK_PER_TURN);
+                }
                 after_each(trial);
                 if parcel.items.is_empty() {
                     self.bytes -= parcel.load.bytes;
@@ -352,11 +357,14 @@ impl Inbox {
 
     /// Runs the next request of `parcel` in the trial, and records its duration and, if needed, its scripts' calls for
     /// the origin `from`. A placeholder, which stands for a request that only needs a log position, just gets a mark.
-    fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>) {
+    /// Returns `false` if the trial has deferred the request, which then stays in the parcel.
+    fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>) -> bool {
         let ticket = parcel.next;
         parcel.next.number += 1;
-        let Some(protocol) = parcel.items.pop_front().expect("a queued parcel has a request").protocol() else {
-            return trial.mark(Mark::Place(ticket, 1));
+        let item = parcel.items.pop_front().expect("a queued parcel has a request");
+        let Some(protocol) = item.protocol() else {
+            trial.mark(Mark::Place(ticket, 1));
+            return true;
         };
         let (args, rest) = unpack(&parcel.writes[parcel.logged_bytes..]).expect("the parcel was checked");
         let spec = spec_of(&args).expect("the parcel was checked");
@@ -364,8 +372,14 @@ impl Inbox {
         let is_observed = self.recorded_origin == Some(from);
         let is_recorded = is_observed || parcel.tracked.binary_search(&ticket.number).is_ok();
         is_recorded.then(|| trial.keyspace().record_calls());
-        trial.forwarded_as(parcel.requesters.remove(&ticket.number).map(Arc::new), ticket, spec, &args, protocol);
-        match is_recorded.then(|| trial.keyspace().take_calls()).flatten() {
+        trial.forwarded_as(parcel.requesters.get(&ticket.number).cloned(), ticket, spec, &args, protocol);
+        let calls = is_recorded.then(|| trial.keyspace().take_calls()).flatten();
+        if trial.take_is_deferred() {
+            parcel.next = ticket;
+            parcel.items.push_front(item);
+            return false;
+        }
+        match calls {
             Some(calls) if is_observed => self.calls.push((ticket, calls)),
             Some(calls) => self.report_accesses(from, ticket, Accesses::of(&calls)),
             None => {}
@@ -375,6 +389,7 @@ impl Inbox {
             self.durations.entry(from).or_default().push((ticket.run, ticket.number, took));
         }
         parcel.logged_bytes = parcel.writes.len() - rest.len();
+        true
     }
 
     /// Queues a report to an origin of the keys that a request has used. The report is dropped if this trial's reports

@@ -6,10 +6,10 @@
 //! their entry is full, or is due by [`Agenda::next_entry_at`]. [`has_room_after`] sets the upper limit for entries in
 //! flight.
 //!
-//! Most writes are logged unchanged. Three kinds first need a *trial*: expensive requests such as scripts, writes that
-//! may exceed a memory or disk limit, and writes that may wake a blocked *pop* such as `BLPOP`. In a trial, the leader
-//! runs the requests, records their writes, and undoes them. The log then gets the recorded writes, the *outcome*. A
-//! large outcome is split into *parts*, one per entry.
+//! Most writes are logged unchanged. Four kinds first need a *trial*: expensive requests such as scripts, writes that
+//! may exceed a memory or disk limit, writes that may wake a blocked *pop* such as `BLPOP`, and flushes, which must
+//! begin an entry. In a trial, the leader runs the requests, records their writes, and undoes them. The log then gets
+//! the recorded writes, the *outcome*. A large outcome is split into *parts*, one per entry.
 //!
 //! A trial must see all earlier writes. So it either waits until the entries in flight are applied, or *redoes* those
 //! entries: it runs their writes before its own requests.

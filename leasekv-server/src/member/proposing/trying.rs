@@ -54,8 +54,9 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
 /// Runs the requests of `proposal` in a trial, and then those of the next `parcels` parcels in the inbox. Returns the
 /// entries that contain the outcome.
 ///
-/// The trial stops at an entry's limits for size and time. The remaining requests of `proposal` are queued again, ahead
-/// of all others. The replies of the requests that have run are stored in `proposal` until the outcome is applied.
+/// The trial stops at an entry's limits for size and time, and before a flush that follows other writes. The remaining
+/// requests of `proposal` are queued again, ahead of all others. The replies of the requests that have run are stored
+/// in `proposal` until the outcome is applied.
 ///
 /// - `template`: an entry without requests, which is not logged by itself. It provides the timestamp for all the
 ///   returned entries. Its records that are not requests, such as a checkpoint, go into the first of them.
@@ -93,6 +94,7 @@ pub(super) fn try_proposal(
     let parts = keyspace.trial_after(&earlier, clock, options.entry_bytes, |trial| {
         let (key_bytes, memory) = (trial.keyspace().key_bytes(), trial.keyspace().used_memory());
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
+        trial.defers_flushes = true;
         for (request, args) in proposal.each(&proposal.writes) {
             let start = request.interest.is_observed().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
@@ -102,6 +104,11 @@ pub(super) fn try_proposal(
                 false => trial.request_as(request.requester.clone(), request.spec, &args, reply),
             };
             (tried.replies).add(request.connection, request.protocol, run);
+            if trial.take_is_deferred() {
+                tried.replies.withhold(|_| true);
+                trial.keyspace().take_calls();
+                break;
+            }
             request.stop_timer(timer, &args, trial.keyspace());
             if let Some(start) = start {
                 let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());

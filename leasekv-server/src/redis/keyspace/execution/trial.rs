@@ -9,6 +9,11 @@
 //!
 //! A trial need not wait for the entries in flight. It runs them first, and undoes them with its own changes. Its
 //! replies leave only when its own entry is applied, so no client sees what may not commit.
+//!
+//! A flush is undone from the keys as they were before its log entry, which lack all other writes in that entry. So a
+//! request that flushes must come first in its entry. If it follows other writes, the trial *defers* it: it leaves no
+//! trace, and the caller runs it again in a later trial. Only running a script shows whether it flushes, so a script or
+//! a transaction is undone afterwards.
 
 use std::sync::Arc;
 
@@ -122,6 +127,14 @@ pub struct Trial<'k> {
     pub lacks_disk: bool,
     /// The disk space for all requests of the trial.
     pub disk_room: DiskRoom,
+    /// Whether a request that flushes after other writes is deferred. The caller must then ask
+    /// [`take_is_deferred`](Self::take_is_deferred) after each request.
+    pub(crate) defers_flushes: bool,
+    /// Whether any write has run.
+    has_written: bool,
+    /// Whether the present request is deferred if it flushes.
+    follows_writes: bool,
+    is_deferred: bool,
     /// The keyspace's size before the first request.
     bytes_at_start: usize,
     /// Whether the present request is a forwarded one whose reply will be added to the outcome.
@@ -148,6 +161,10 @@ impl Trial<'_> {
             has_added_entries: false,
             may_end_waits: false,
             disk_room: DiskRoom::UNLIMITED,
+            defers_flushes: false,
+            has_written: false,
+            follows_writes: false,
+            is_deferred: false,
         }
     }
 
@@ -164,6 +181,11 @@ impl Trial<'_> {
     /// Whether a write [may have added entries](may_add_entries) to a stream since the last call.
     pub(crate) fn take_has_added_entries(&mut self) -> bool {
         std::mem::take(&mut self.has_added_entries)
+    }
+
+    /// Whether the last request was deferred, because it flushes. Its reply must then be discarded.
+    pub(crate) fn take_is_deferred(&mut self) -> bool {
+        std::mem::take(&mut self.is_deferred)
     }
 
     /// Passes the [keys that have changed](Keyspace::changed_keys) since the last call to `take`, if any of the writes
@@ -206,7 +228,7 @@ impl Trial<'_> {
         if has_no_effect {
             self.outcome.truncate(start);
         }
-        if is_rewritten || has_no_effect {
+        if (is_rewritten || has_no_effect) && !self.is_deferred {
             self.mark(Mark::Reply(ticket, &reply));
         }
         if reply.capacity() <= MAX_SPARE_BYTES {
@@ -229,6 +251,11 @@ impl Trial<'_> {
         reply: &mut Reply,
     ) {
         self.requester = requester;
+        self.follows_writes = self.defers_flushes && self.has_written;
+        self.is_deferred = self.follows_writes && spec.runs_flush(args);
+        if self.is_deferred {
+            return;
+        }
         let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| self.keyspace.used_memory() > max);
         let is_expensive = spec.is_costly(args);
         if !is_expensive && spec.kind != Kind::Write {
@@ -257,17 +284,21 @@ impl Trial<'_> {
         self.run(spec, args, reply);
         let guard = reply.guard.take().expect("the guard was set above");
         let reply_bytes = if self.logs_reply { reply.position() - start } else { 0 };
-        let Some(limit) = guard.reached().or_else(|| self.lacking_space(reply_bytes)) else {
+        let limit = guard.reached().or_else(|| self.lacking_space(reply_bytes));
+        if limit.is_none() && !self.is_deferred {
             if savepoint.is_some() {
                 self.keyspace.replicated.databases.keep_journal();
             }
             return;
-        };
+        }
         self.outcome.truncate(self.usage.outcome_before);
         match savepoint {
             Some(savepoint) => self.keyspace.restore(savepoint),
             None => self.start_again(),
         }
+        // A request that has reached a limit has not flushed, and would only reach the limit again.
+        self.is_deferred = limit.is_none();
+        let Some(limit) = limit else { return };
         // A transaction ends its watches, whatever its result.
         if let (Op::Exec, [_, _, watches]) = (spec.op, split_prefix(args).1) {
             self.log_quietly(spec, &[b"exec", b"", watches]);
@@ -331,6 +362,7 @@ impl Trial<'_> {
         {
             return reply.error(&error);
         }
+        self.is_deferred |= self.follows_writes && (spec.is_flush() || spec.op == Op::FunctionFlush);
         let command = |reply: &mut Reply| match spec.op {
             Op::Eval | Op::Evalsha | Op::Fcall => self.eval(database, spec, args, reply),
             Op::Once => self.once(database, args, reply),
@@ -354,6 +386,7 @@ impl Trial<'_> {
         // The origin of a forwarded request logs this when it applies the outcome.
         if spec.is_flush()
             && !self.logs_reply
+            && !self.is_deferred
             && let Some(requester) = &self.requester
         {
             self.keyspace.local.statistics.audit().note_flush(requester, spec);
@@ -395,6 +428,7 @@ impl Trial<'_> {
     /// Runs a write, and adds it to the outcome.
     fn log(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         self.outcome.push(args);
+        self.has_written = true;
         self.may_end_waits |= may_end_waits(spec);
         self.has_added_entries |= may_add_entries(spec);
         match (spec.op, split_prefix(args).1) {
