@@ -17,3 +17,4 @@ mod manual;
 mod mistakes_page;
 mod point_in_time;
 mod removed_files;
+mod round_trip;
