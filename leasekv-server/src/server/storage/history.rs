@@ -324,7 +324,7 @@ pub(super) fn link(data: &Path, name: &str) -> io::Result<()> {
     let link = history.join(name);
     match fs::hard_link(&file, &link) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            fs::create_dir(&history)?;
+            leasekv::disk::real::create_directory(&history)?;
             // A server that runs as root gives the new directory to the owner of the data directory, as it does with
             // the data files. Some file systems do not allow that, so errors are ignored.
             if rustix::process::geteuid().is_root() {
