@@ -76,7 +76,7 @@ fn only_what_is_asked_for_changes() {
         ("--into 5", 2, "--into needs --database"),
         ("--database 0 --into 16", 2, "expected a number from 0 to 15"),
         ("--existing yes", 2, "expected keep or replace"),
-        ("--database 7", 0, "none of the backup's keys is selected"),
+        ("--database 7", 1, "the options select none of them"),
         ("--database 2", 0, "left out: 5 keys of database 0"),
         ("--database 0 --into 5", 0, "restored 3 keys; 1 key had expired\n"),
         ("--database 0 --into 6 --match user:[^1]", 0, "left out: the backup's scripts and settings"),
@@ -109,20 +109,71 @@ fn a_key_that_does_not_fit_is_named_by_each_run_and_replaces_nothing() {
 }
 
 #[test]
-fn after_a_key_has_failed_the_advice_restores_it_without_undoing_later_writes() {
+fn after_a_key_has_failed_the_same_command_restores_only_that_key() {
     let file = file_of(&format!("SET a old;DEL wide;RPUSH wide x {};SET z old", "w".repeat(5_000)));
-    let mut target = Cluster::start(1, &["--max-request", "4096"]);
-    run(&mut restore(&file, target.address(0), "--existing replace"), 1, &["overwrite their changes", "--match"]);
-    send(&mut target.client(0), "SET a new; DEL z; DEL leasekv:import");
-    target.kill(0);
-    target.set_options(&["--max-request", "8192"]);
-    target.spawn(0, &[]);
-    target.leader();
-    run(&mut restore(&file, target.address(0), "--existing replace --database 0 --match wide"), 0, &["restored 1 key"]);
-    let mut client = target.client(0);
-    assert_eq!(client.submit(&["LLEN", "wide"]), Value::Integer(2));
-    send(&mut client, "DEL wide");
-    assert_eq!(strings(&mut client, 0), "a=new");
+    for options in ["--existing replace", "--existing keep", ""] {
+        let mut target = Cluster::start(1, &["--max-request", "4096"]);
+        run(&mut restore(&file, target.address(0), options), 1, &["Run the same command again"]);
+        send(&mut target.client(0), "SET a new; DEL z");
+        run(&mut restore(&file, target.address(0), options), 1, &["not carried over: \"wide\""]);
+        target.kill(0);
+        target.set_options(&["--max-request", "8192"]);
+        target.spawn(0, &[]);
+        target.leader();
+        run(&mut restore(&file, target.address(0), options), 0, &["restored 1 key"]);
+        let mut client = target.client(0);
+        assert_eq!(client.submit(&["LLEN", "wide"]), Value::Integer(2));
+        send(&mut client, "DEL wide");
+        assert_eq!(strings(&mut client, 0), "a=new", "{options}");
+    }
+}
+
+#[test]
+fn a_value_of_which_the_target_refuses_a_part_replaces_nothing() {
+    let file =
+        file_of("DEL list;RPUSH list a;SADD list b;RPUSH list c;DEL new;HSET new f v;HSET new odd f v;SET z old");
+    let target = Cluster::start(1, &[]);
+    send(&mut target.client(0), "SET list good");
+    run(&mut restore(&file, target.address(0), "--existing replace"), 1, &["2 keys could not be carried over"]);
+    assert_eq!(strings(&mut target.client(0), 0), "leasekv:import list=good z=old");
+}
+
+/// The marker is in database 0, so only the value itself shows the flush.
+#[test]
+fn a_value_whose_first_parts_are_flushed_is_not_taken_for_complete() {
+    let file = file_of(&format!("SELECT 9;DEL list{}", format!(";RPUSH list {}", "x".repeat(100_000)).repeat(40)));
+    let target = Cluster::start(1, &[]);
+    let (proxy, mut client) = (Proxy::start(target.address(0)), target.client(0));
+    for (options, length) in [("", 0), ("--existing replace", 1)] {
+        send(&mut client, "FLUSHALL; SELECT 9");
+        proxy.throttle(1 << 20);
+        let running = Running::start(&mut restore(&file, proxy.address, options));
+        wait_until("the first parts are there", || (client.submit(&["DBSIZE"]) == Value::Integer(1)).then_some(()));
+        send(&mut client, if length == 0 { "FLUSHDB" } else { "FLUSHDB; RPUSH list good" });
+        proxy.throttle(0);
+        running.expect(1, &["not carried over: \"list\" in database 9: a client has deleted it"]);
+        assert_eq!(client.submit(&["LLEN", "list"]), Value::Integer(length));
+        run(&mut restore(&file, target.address(0), options), 0, &["restored 1 key\n"]);
+        assert_eq!(client.submit(&["LLEN", "list"]), Value::Integer(40));
+    }
+}
+
+#[test]
+fn patterns_add_up_and_an_import_that_selects_nothing_fails() {
+    let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    send(&mut source.client(0), "SELECT 2; MSET a 1 b 2 c 3");
+    let file = file_with(&source.dump(0));
+    for origin in [format!("redis://{}/2", source.address(0)), file.path().display().to_string()] {
+        let copy = |options: &str, status, said: &[&str]| {
+            run(import(&origin, target.address(0)).args(options.split(' ')), status, said);
+        };
+        copy("--database 0", 1, &["left out", "database 2", "the options select none of them"]);
+        copy("--match x*", 1, &["left out", "the options select none of them"]);
+        copy("--match a* --match b*", 0, &["left out", " 2 keys"]);
+        let mut client = target.client(0);
+        assert_eq!([0, 2].map(|database| strings(&mut client, database)), ["", "a=1 b=2"]);
+        send(&mut client, "FLUSHALL");
+    }
 }
 
 const LISTS: usize = 6;
@@ -205,7 +256,11 @@ fn a_running_server_gives_some_keys_to_another_database() {
     run(&mut copy(at, "--database 2 --into 0"), 1, &["it has 1 key already in database 0"]);
     run(&mut copy(at, options), 1, &["not carried over: \"user:wide\"", "in its database 5"]);
     send(&mut from, "DEL user:wide user:2");
-    run(&mut copy(at, options), 0, &["continuing", "imported 2 keys; both sides are equal"]);
+    run(
+        &mut copy(at, options),
+        0,
+        &["continuing", "imported 2 keys; left out: database 0; left out: the keys outside"],
+    );
     assert_eq!([0, 2, 5].map(|database| strings(&mut to, database)), ["own=1", "own=2", "user:1=b user:3"]);
 
     run(&mut copy(source.address(0), "--database 0 --into 1"), 0, &["imported 1 key"]);

@@ -16,9 +16,6 @@ pub(super) struct Error {
 pub(super) enum NextStep {
     /// Run the same command again.
     Continue,
-    /// Restore the missing keys of a backup with other commands. The same command would undo the changes that clients
-    /// have made to the keys which are already restored.
-    SelectMissing,
     /// Empty the target first. The source may have lost keys, so another run would keep their copies, and could not
     /// make both sides equal.
     StartOver,
@@ -60,11 +57,6 @@ impl Error {
         };
         let step = match self.next {
             NextStep::Continue => "Run the same command again to continue it".to_owned(),
-            NextStep::SelectMissing => format!(
-                "The same command would restore this run's keys again, even those that clients have deleted since, and \
-                 --existing replace would overwrite their changes. To avoid that, {marker}, and restore the missing \
-                 keys with one run for each --database and --match PATTERN"
-            ),
             NextStep::StartOver => format!("To start again, save what you need, {emptying}, and run the import again"),
             NextStep::NameMaster => {
                 format!(

@@ -37,6 +37,7 @@
 //! | `target` | the connection to the cluster's leader |
 //! | `compatibility` | warns of settings and commands that the target lacks |
 //! | `ownership` | distinguishes the keys of an unfinished import from those of other clients |
+//! | `open_value` | whether the value of a backup that is being written is complete; no I/O |
 //! | `staging` | restores each key atomically into a cluster that is in use; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `surplus_fields` | looks for fields that only the target has |
@@ -66,6 +67,7 @@ mod following;
 mod libraries;
 mod link;
 mod mirror;
+mod open_value;
 mod operator;
 pub mod origin;
 mod ownership;
@@ -102,7 +104,7 @@ pub use released::from_file;
 use report::Report;
 pub use restoring::BackupFile;
 use restoring::restore;
-use selection::Selection;
+use selection::{NOTHING_SELECTED, Selection};
 use source::Source;
 pub use target::Destination;
 use tracking::Tracking;
@@ -133,7 +135,8 @@ pub fn run(
 ///
 /// # Errors
 ///
-/// An error message: a side fails, the target has other data, a key was not carried over, or the sides differ.
+/// An error message: a side fails, the target has other data, a key was not carried over, the sides differ, or the
+/// options select none of the source's keys.
 pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
     copy(origin, destination).map_err(|error| error.problem)
 }
@@ -173,6 +176,12 @@ fn transfer<'a>(
     let (selection, scope) = (&origin.selection, origin.selection.scope());
     let unfinished = |error: Error| error.unfinished(selection);
     compatibility::warn(source, destination, report)?;
+    let other_databases = source.other_databases()?;
+    for omission in selection.omissions(&other_databases) {
+        report.print_line(&format!("left out: {omission}"));
+        report.leave_out(&omission);
+    }
+    let may_omit_keys = !other_databases.is_empty() || selection.has_patterns() && source.keys_at_start != Some(0);
     let mut writer = Writer::begin(destination, origin.name(), selection, None, report)?;
     // If the source shows the marker that we have just written, it is the target itself. That is allowed only for
     // copying one database into another.
@@ -191,10 +200,6 @@ fn transfer<'a>(
         if libraries.are_left_out {
             report.leave_out("the source's libraries of functions");
         }
-        selection
-            .excluded
-            .iter()
-            .for_each(|pattern| report.leave_out(&format!("the keys that match --exclude {pattern:?}")));
         if let Some(suspected_loss @ (SuspectedLoss::Evicted | SuspectedLoss::Interrupted)) =
             source.eviction.suspected_loss
         {
@@ -204,10 +209,9 @@ fn transfer<'a>(
             ));
         }
         writer.finish()?;
-        let keys = writer.target_after_batch()?.count(scope.clone())?;
-        Ok(report.summary(keys))
+        writer.target_after_batch()?.count(scope.clone())
     };
-    run().map_err(|mut error: Error| {
+    let keys = run().map_err(|mut error: Error| {
         // The source may have evicted keys that were read but not yet written, so store the pending writes. Also record
         // the eviction in the marker, so that a later run does not delete the copies of the evicted keys.
         if source.eviction.has_happened {
@@ -220,5 +224,9 @@ fn transfer<'a>(
             error = error.with_line("Change or delete the keys that were not carried over, or add --exclude PATTERN");
         }
         unfinished(error)
-    })
+    })?;
+    if keys == 0 && may_omit_keys {
+        return Err(NOTHING_SELECTED.into());
+    }
+    Ok(report.summary(keys))
 }

@@ -71,6 +71,39 @@ pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u
     chunks.map(|some| [TAG].into_iter().chain(some.iter().flat_map(|it| it.0)).collect()).collect()
 }
 
+/// Reads some of the marker's elements, beginning with the one at `from`. The result is empty at the marker's end.
+fn read_elements(target: &mut Target, from: usize) -> Result<Vec<Value>, Error> {
+    let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
+    let request = [b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()];
+    match target.ask_one(target.dialer.marker_database, &request)? {
+        Value::List(elements) => Ok(elements),
+        reply => Err(format!("the target does not return the key {MARKER}: {}", reply.problem()).into()),
+    }
+}
+
+fn fingerprints(elements: &[Value]) -> impl Iterator<Item = Fingerprint> {
+    let packed = elements.iter().filter_map(|it| it.bytes().strip_prefix(&[TAG]));
+    packed.flat_map(|packed| packed.as_chunks().0).map(|bytes| Fingerprint(*bytes))
+}
+
+/// Returns the fingerprints that the marker has an odd number of times. With [staging](super::staging), these are the
+/// missing keys.
+pub(super) fn unpaired(target: &mut Target) -> Result<HashSet<Fingerprint>, Error> {
+    let (mut found, mut from) = (HashSet::new(), 0);
+    loop {
+        let elements = read_elements(target, from)?;
+        if elements.is_empty() {
+            return Ok(found);
+        }
+        for key in fingerprints(&elements) {
+            if !found.remove(&key) {
+                found.insert(key);
+            }
+        }
+        from += elements.len();
+    }
+}
+
 /// Returns those of `keys` that the import has not written. `listing` is the backup, if one is restored.
 pub(super) fn foreign(
     target: &mut Target,
@@ -79,21 +112,12 @@ pub(super) fn foreign(
 ) -> Result<HashSet<Fingerprint>, Error> {
     let (mut from, mut position) = (0, 0);
     while !keys.is_empty() {
-        let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
-        let reply = target.ask_one(
-            target.dialer.marker_database,
-            &[b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()],
-        )?;
-        let Value::List(elements) = reply else {
-            return Err(format!("the target does not return the key {MARKER}: {}", reply.problem()).into());
-        };
+        let elements = read_elements(target, from)?;
         if elements.is_empty() {
             break;
         }
-        for packed in elements.iter().filter_map(|it| it.bytes().strip_prefix(&[TAG])) {
-            for bytes in packed.as_chunks().0 {
-                keys.remove(&Fingerprint(*bytes));
-            }
+        for key in fingerprints(&elements) {
+            keys.remove(&key);
         }
         let texts = elements.iter().filter_map(|it| str::from_utf8(it.bytes()).ok());
         position = texts.filter_map(|it| it.strip_prefix(POSITION_TAG)?.parse().ok()).fold(position, u64::max);

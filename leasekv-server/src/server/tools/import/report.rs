@@ -34,6 +34,8 @@ pub(super) const MAX_SHOWN_BYTES: usize = 1_000;
 pub(super) const KEPT_LIBRARIES: &str = "the target keeps libraries that the source no longer has, because the \
     source may have lost them in a restart. Load them at the source again. If you do not need them, send the target \
     FUNCTION DELETE NAME, or empty it with FLUSHALL and FUNCTION FLUSH";
+/// Why a key of a backup is not carried over if its first parts have vanished.
+pub(super) const DELETED: &str = "a client has deleted it while it was being written, as FLUSHDB does";
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// Prints an import's messages, and counts its problems.
@@ -326,6 +328,11 @@ impl Drop for Report {
 /// Write errors are ignored, because the reader may have closed the pipe.
 fn print(text: &str) {
     let _ = stderr().write_all(text.as_bytes());
+}
+
+/// Why a key is not carried over if the target has answered one of its requests with `error`.
+pub(super) fn refused(error: &str) -> String {
+    format!("the target refuses it: {error}")
 }
 
 /// Formats a key and its database for a message. The key is quoted, and unprintable bytes are escaped.

@@ -12,10 +12,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::path::PathBuf;
 
-use super::error::{Error, NextStep};
+use super::error::Error;
+use super::open_value::OpenValue;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
-use super::selection::Selection;
+use super::selection::{NOTHING_SELECTED, Selection};
 use super::target::{Destination, NO_FIELD_TTLS, Target};
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
@@ -26,6 +27,9 @@ use crate::server::backup::seal::number;
 /// The directories to which piped input is copied if the usual temporary directory is not writable, as in many
 /// containers.
 const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
+
+/// The most passes over a backup in one run. A further pass repeats the values whose replies were lost.
+const MAX_PASSES: usize = 5;
 
 /// An open backup. It is a regular file, so it can be read twice.
 #[derive(Debug)]
@@ -58,12 +62,7 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
         report.verdict()?;
         writer.finish().map(|()| summary)
     });
-    // After a failed key, the marker no longer records which keys this run has finished: see `staging`.
-    let repeats_keys = !selection.has_no_option_but_exclude() && report.losses() > 0;
-    restored.map_err(|error: Error| {
-        let next = if repeats_keys { NextStep::SelectMissing } else { error.next };
-        next.after(error.problem).unfinished(selection)
-    })
+    restored.map_err(|error: Error| error.unfinished(selection))
 }
 
 /// A backup that was checked.
@@ -77,6 +76,8 @@ struct Backup<'a> {
     selected: u64,
     /// Whether any selected key is a hash with field TTLs.
     has_field_ttls: bool,
+    /// Whether the requests for some key are not consecutive, which rules out staging. `--dump` writes no such file.
+    is_scattered: bool,
 }
 
 /// The result of reading a whole backup. Comparing the results of both passes detects a file that has changed.
@@ -171,7 +172,7 @@ impl<'a> Backup<'a> {
             if extras::is_extra(request.words) {
                 // Note whether the backup has extras that would be left out if it is restored through staging.
                 has_extras |= request.words[0] != b"FUNCTION" || !selection.has_no_database_or_match();
-            } else if !selection.has_no_option_but_exclude() {
+            } else {
                 // Staging builds one key at a time, so all requests for a key must be consecutive.
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
@@ -186,7 +187,7 @@ impl<'a> Backup<'a> {
         });
         let contents = contents.map_err(|error| format!("{}. Nothing was imported", error.problem))?;
         report.end();
-        if is_scattered {
+        if is_scattered && !selection.has_no_option_but_exclude() {
             let flaw = Flaw::Foreign("the requests for a key do not follow each other, beginning with SET or DEL");
             return Err(format!("{shown}: {flaw}. Nothing was imported").into());
         }
@@ -200,10 +201,10 @@ impl<'a> Backup<'a> {
             let libraries = if selection.has_no_database_or_match() { "" } else { ", and any libraries" };
             report.print_line(&format!("left out: the backup's scripts and settings{libraries}"));
         }
-        if selected == 0 && contents.keys > 0 {
-            report.print_line("warning: none of the backup's keys is selected");
+        if selected == 0 && contents.keys > 0 && !selection.has_no_database_or_match() {
+            return Err(NOTHING_SELECTED.into());
         }
-        Ok(Backup { file, shown, contents, selection, selected, has_field_ttls })
+        Ok(Backup { file, shown, contents, selection, selected, has_field_ttls, is_scattered })
     }
 
     /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted
@@ -219,12 +220,30 @@ impl<'a> Backup<'a> {
     /// Writes the selected keys, and returns a summary. This is safe to repeat after an interruption, because the first
     /// request for each key (`SET` or `DEL`) discards its earlier value.
     fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
+        for _ in 0..MAX_PASSES {
+            let expired = self.write_pending_keys(writer, report)?;
+            let Some(staging) = writer.staging() else {
+                if !self.is_scattered {
+                    writer.record_missing_keys(self.selected)?;
+                }
+                let keys = counted(self.contents.keys.saturating_sub(expired), "key");
+                return Ok(match expired {
+                    0 => format!("restored {keys}\n"),
+                    _ => format!("restored {keys}; {} had expired\n", counted(expired, "key")),
+                });
+            };
+            if !std::mem::take(&mut staging.needs_another_pass) {
+                return Ok(staging.summary(self.selected));
+            }
+        }
+        Err("the connection to the target keeps breaking while large values are being written".into())
+    }
+
+    /// Makes one pass over the backup. With staging, it skips the keys that an earlier pass or run has restored.
+    /// Returns how many of the written keys had expired.
+    fn write_pending_keys(&self, writer: &mut Writer, report: &Report) -> Result<u64, Error> {
         report.begin("copied", Some(self.selected));
-        // With staging, skip the keys that were finished before an interruption.
-        let earlier = writer.staging().map_or(0, |staging| staging.finished_earlier);
-        let (mut begun, mut expired) = (0, Expired::default());
-        // The database and the name of the key that is being written.
-        let mut open: Option<(usize, Vec<u8>)> = None;
+        let (mut number, mut is_pending, mut expired) = (0, true, Expired::default());
         let contents = read(&self.file, &self.shown, &Report::new(), |mut request| {
             if !request.is_selected(self.selection) {
                 return match *request.words {
@@ -235,15 +254,18 @@ impl<'a> Backup<'a> {
                 };
             }
             request.database = self.selection.into.unwrap_or(request.database);
-            begun += u64::from(request.is_first());
-            report.advance(request.is_first().into(), 0);
-            if earlier > 0 && begun <= earlier {
-                return Ok(());
+            if request.is_first() {
+                number += 1;
+                report.advance(1, 0);
+                let Request { database, key, .. } = request;
+                is_pending = writer.staging().is_none_or(|it| it.is_pending(number, Fingerprint::of(database, key)));
+                if is_pending {
+                    writer.begin_value(OpenValue::new(database, key, number, self.contents.is_sealed))?;
+                }
             }
-            if request.is_first()
-                && let Some((database, key)) = open.replace((request.database, request.key.to_vec()))
-            {
-                writer.end_key(database, &key)?;
+            // With staging, extras get here only if an earlier run without options has restored them.
+            if !is_pending || extras::is_extra(request.words) && writer.staging().is_some() {
+                return Ok(());
             }
             writer.advance();
             expired.add(request.words, || writer.target_ms());
@@ -252,18 +274,11 @@ impl<'a> Backup<'a> {
         if contents != self.contents {
             return Err(format!("{}: it has changed during the import", self.shown).into());
         }
-        if let Some((database, key)) = open {
-            writer.end_key(database, &key)?;
-        }
+        writer.end_value()?;
         writer.end_staging(self.selection.scope());
         writer.drain()?;
         report.end();
-        let keys = counted(contents.keys.saturating_sub(expired.keys), "key");
-        Ok(match (writer.staging(), expired.keys) {
-            (Some(staging), _) => staging.summary(),
-            (None, 0) => format!("restored {keys}\n"),
-            (None, _) => format!("restored {keys}; {} had expired\n", counted(expired.keys, "key")),
-        })
+        Ok(expired.keys)
     }
 }
 

@@ -12,6 +12,9 @@ use crate::redis::glob;
 /// database of `--into`, or else in database 0.
 pub(super) const MARKER: &str = "leasekv:import";
 
+/// The error if the options leave out all keys of the source, which is most likely a mistake.
+pub(super) const NOTHING_SELECTED: &str = "the source has keys, but the options select none of them. Nothing was imported. Check them against what is left out";
+
 /// What happens to a key that exists in both the backup and the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Existing {
@@ -26,8 +29,8 @@ pub(super) struct Selection {
     pub database: Option<usize>,
     /// The target's database for those keys, from `--into`. It also holds the marker.
     pub into: Option<usize>,
-    /// The pattern of `--match`.
-    pub pattern: Option<String>,
+    /// The patterns of `--match`. If there are any, a key must match one of them.
+    pub patterns: Vec<String>,
     /// The patterns of `--exclude`. They may change when an import is continued.
     pub excluded: Vec<String>,
     /// The value of `--existing`. Without that option, the target's databases must be empty.
@@ -54,31 +57,46 @@ impl Selection {
             Some(text) if text.eq_ignore_ascii_case("replace") => Some(Existing::Replace),
             Some(text) => return Err(format!("--existing {text:?}: expected keep or replace")),
         };
-        // The command line parser joins the values of repeated `--exclude` options with NUL bytes.
-        let excluded = options.get("exclude").into_iter().flat_map(|all| all.split('\0')).map(str::to_owned).collect();
-        Ok(Selection { database, into, pattern: options.get("match").cloned(), excluded, existing })
+        // The command line parser joins the values of these options with NUL bytes, if they are repeated.
+        let [patterns, excluded] = ["match", "exclude"]
+            .map(|name| options.get(name).into_iter().flat_map(|all| all.split('\0')).map(str::to_owned).collect());
+        Ok(Selection { database, into, patterns, excluded, existing })
     }
 
     /// Whether no option but `--exclude` is given.
     pub(super) fn has_no_option_but_exclude(&self) -> bool {
-        matches!(self, Selection { database: None, into: None, pattern: None, existing: None, excluded: _ })
+        self.has_no_database_or_match() && self.existing.is_none()
     }
 
     /// Whether neither `--database` nor `--match` is given. `--exclude` may still leave keys out.
     pub(super) fn has_no_database_or_match(&self) -> bool {
-        self.database.is_none() && self.pattern.is_none()
+        self.database.is_none() && self.patterns.is_empty()
     }
 
     pub(super) fn matches(&self, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern.as_bytes(), key)) && !self.excludes(key)
+        (self.patterns.is_empty() || matches_any(&self.patterns, key)) && !self.excludes(key)
     }
 
     pub(super) fn excludes(&self, key: &[u8]) -> bool {
-        self.excluded.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
+        matches_any(&self.excluded, key)
     }
 
     pub(super) fn has_patterns(&self) -> bool {
-        self.pattern.is_some() || !self.excluded.is_empty()
+        !self.patterns.is_empty() || !self.excluded.is_empty()
+    }
+
+    /// Describes what the options leave out of a source. `other_databases` have keys, and are not selected.
+    pub(super) fn omissions(&self, other_databases: &[usize]) -> Vec<String> {
+        let databases = other_databases.iter().map(|number| format!("database {number}"));
+        let unmatched = self.match_options().map(|options| format!("the keys outside {options}"));
+        let excluded = self.excluded.iter().map(|pattern| format!("the keys that match --exclude {pattern:?}"));
+        databases.chain(unmatched).chain(excluded).collect()
+    }
+
+    /// The `--match` options as a command line has them; `None` if there are none.
+    fn match_options(&self) -> Option<String> {
+        let options: Vec<String> = self.patterns.iter().map(|pattern| format!("--match {pattern:?}")).collect();
+        (!options.is_empty()).then(|| options.join(" "))
     }
 
     /// The target's databases that get keys.
@@ -97,12 +115,16 @@ impl Selection {
     pub(super) fn import_identity(&self, source: String) -> String {
         let options = [
             self.into.filter(|into| Some(*into) != self.database).map(|into| format!("--into {into}")),
-            self.pattern.as_ref().map(|pattern| format!("--match {pattern:?}")),
+            self.match_options(),
             self.existing.map(|it| format!("--existing {}", if it == Existing::Keep { "keep" } else { "replace" })),
         ];
         let options: Vec<String> = options.into_iter().flatten().collect();
         if options.is_empty() { source } else { format!("{source}, with {}", options.join(" ")) }
     }
+}
+
+fn matches_any(patterns: &[String], key: &[u8]) -> bool {
+    patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
 }
 
 #[cfg(test)]
@@ -121,6 +143,7 @@ mod tests {
             ("database=1 into=1", "s"),
             ("database=1 into=0", "s, with --into 0"),
             ("match=a*", "s, with --match \"a*\""),
+            ("match=a\0b", "s, with --match \"a\" --match \"b\""),
             ("existing=KEEP", "s, with --existing keep"),
             ("database=1 into=2 match=b existing=replace", "s, with --into 2 --match \"b\" --existing replace"),
         ] {
@@ -135,10 +158,10 @@ mod tests {
         for given in ["database=16", "database=-1", "database=0 into=16", "into=1", "existing=merge"] {
             assert!(Selection::read(&options(given)).is_err(), "{given}");
         }
-        let selection = read("match=a* exclude=ab*\0ac");
+        let selection = read("match=a*\0c exclude=ab*\0ac");
         assert_eq!(
-            ["a", "abc", "ac", "acd", "b"].map(|it| selection.matches(it.as_bytes())),
-            [true, false, false, true, false]
+            ["a", "abc", "ac", "acd", "b", "c"].map(|it| selection.matches(it.as_bytes())),
+            [true, false, false, true, false, true]
         );
         let kinds = ["exclude=a", "match=a", "database=0", "existing=keep"].map(read);
         assert_eq!(

@@ -45,6 +45,7 @@ use super::reading::{Depth, Failure, Key, Kind, PART_BYTES, Part, Query, ReadOpt
 use super::report::{Report, counted, named};
 use super::selection::Selection;
 use super::url::Url;
+use crate::redis::database::DATABASES;
 use crate::redis::slot::SLOTS;
 use crate::server::process::tls;
 use crate::server::tools::remote::{self, ErrorReply};
@@ -346,7 +347,7 @@ pub(super) struct Source<'a> {
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
     budget_bytes: usize,
     /// The number of keys in the selected databases when this process connected, if known.
-    keys_at_start: Option<u64>,
+    pub keys_at_start: Option<u64>,
     /// [`Activity::flushes`] at the last [`survey`](Self::survey); `None` without `--follow`.
     flushes: Option<u64>,
     /// The source's output buffer limit for the tracking connection; `None` without `--follow`.
@@ -558,8 +559,18 @@ impl<'a> Source<'a> {
     pub(super) fn other_databases(&mut self) -> Result<Vec<usize>, Error> {
         let Some(only) = self.selection().database else { return Ok(Vec::new()) };
         let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
-        let numbers = info.info_lines().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
-        Ok(numbers.filter(|number| *number != only).collect())
+        let mut numbers =
+            Vec::from_iter(info.info_lines().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()));
+        // Without `INFO`, look into the databases that Redis has by default, as far as the source allows it.
+        for number in (0..DATABASES).filter(|_| matches!(info, Value::Error(_))) {
+            if self.link.retry(|connection| connection.select(number))?.is_none()
+                && self.link.ask_one(number, &[b"DBSIZE"])?.integer() > Some(0)
+            {
+                numbers.push(number);
+            }
+        }
+        numbers.retain(|number| *number != only);
+        Ok(numbers)
     }
 
     /// Fails if the source has evicted a key since the previous check. If the source has no eviction counter, this can

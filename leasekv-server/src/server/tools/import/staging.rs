@@ -4,23 +4,27 @@
 //! temporary key, which is then renamed. With `--existing keep` the rename is a `RENAMENX`, so it never overwrites a
 //! key, even one that a client has created a moment before.
 //!
-//! An interrupted restore can be continued by running the same command again. For that, each *batch* (one transaction
-//! of the [writer](super::writer)) also stores how many of the backup's keys are finished. This number is a *note*: an
-//! element of the *marker*, the list key that records an unfinished import in the cluster. A later run skips that many
-//! keys, so it does not undo the changes that clients have made to them since.
+//! Only a [complete](super::open_value) value is renamed.
 //!
-//! There is one exception. If a key cannot be restored, a later run must retry it. The note is a single number, so it
-//! cannot say that the keys after the failed one are finished. The note is therefore reset to the value that it had
-//! when this run began, and a later run restores all of this run's keys again. With `--existing replace`, that
-//! overwrites what clients have written to those keys since. With either option, keys that clients have deleted come
-//! back.
+//! The same command continues a restore that was interrupted, or in which some keys have failed. It must not restore a
+//! key twice, because that would undo the changes that clients have made to it since. So each *batch* (one transaction
+//! of the [writer](super::writer)) also stores the progress in the *marker*, the list key that records an unfinished
+//! import in the cluster:
+//!
+//! - A *note* says how many of the backup's keys are *finished*, whether or not they were restored.
+//! - The [fingerprint](Fingerprint) of a key is appended when the key fails, and again when it is restored after all.
+//!   So a key is *missing* if the marker has its fingerprint an odd number of times.
+//!
+//! A later run restores the missing keys, and those that are not finished.
 
+use std::collections::HashSet;
 use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 
 use super::connection::Value;
-use super::report::{Report, counted};
+use super::ownership::Fingerprint;
+use super::report::{DELETED, Report, counted, refused};
 use super::selection::{Existing, MARKER};
 use crate::server::tools::remote::ErrorReply;
 
@@ -49,14 +53,15 @@ impl TemporaryKey {
     }
 }
 
-/// The temporary key of a restore, and the counts for its progress note and its summary.
+/// The temporary key of a restore, its progress, and the counts for its summary.
 pub(super) struct Staging {
     pub name: TemporaryKey,
     existing: Existing,
-    /// The number of keys that earlier runs have finished.
-    pub finished_earlier: u64,
-    /// The number of keys for which this run has queued a rename. The batch with the rename may not be applied yet.
-    pub queued_renames: u64,
+    /// The number of finished keys, including those in batches that are not applied yet.
+    finished: u64,
+    missing: HashSet<Fingerprint>,
+    /// Whether a key is missing only because replies were lost, so that another pass over the backup can restore it.
+    pub needs_another_pass: bool,
     /// The results of the renames: the key was written, the existing key was kept, or the value had expired.
     restored: u64,
     kept: u64,
@@ -77,12 +82,34 @@ impl Staging {
         Staging {
             name: TemporaryKey::of(source),
             existing,
-            finished_earlier: 0,
-            queued_renames: 0,
+            finished: 0,
+            missing: HashSet::new(),
+            needs_another_pass: false,
             restored: 0,
             kept: 0,
             expired: 0,
         }
+    }
+
+    /// Takes over the progress of earlier runs, from the marker's newest note and its fingerprints.
+    pub(super) fn resume(&mut self, note: Option<String>, missing: HashSet<Fingerprint>) {
+        (self.finished, self.missing) = (note.and_then(|note| note.parse().ok()).unwrap_or(0), missing);
+    }
+
+    /// Whether the backup's `number`-th selected key has yet to be restored.
+    pub(super) fn is_pending(&self, number: u64, key: Fingerprint) -> bool {
+        number > self.finished || self.missing.contains(&key)
+    }
+
+    /// Records that the keys up to the `number`-th are finished.
+    pub(super) fn finish(&mut self, number: u64) {
+        self.finished = self.finished.max(number);
+    }
+
+    /// Records whether a key is missing. If that has changed, returns the fingerprint that the marker must get.
+    pub(super) fn set_missing(&mut self, key: Fingerprint, is_missing: bool) -> Option<Fingerprint> {
+        let has_changed = if is_missing { self.missing.insert(key) } else { self.missing.remove(&key) };
+        has_changed.then_some(key)
     }
 
     /// The request that renames the temporary key to `key`.
@@ -90,18 +117,19 @@ impl Staging {
         [if self.existing == Existing::Keep { b"RENAMENX" } else { b"RENAME" }, &self.name.0, key]
     }
 
-    /// Counts the reply to a rename, and reports the key if the existing one was kept. A missing temporary key means
-    /// that the value has expired. Returns the text of any other error reply, and otherwise `None`.
+    /// Counts the reply to a rename, and reports the key if the existing one was kept. Returns the reason if the key has
+    /// failed. `has_ttl` means that the temporary key may have expired.
     pub(super) fn record_rename(
         &mut self,
-        database: usize,
-        key: &[u8],
+        (database, key): (usize, &[u8]),
+        has_ttl: bool,
         reply: Value,
         report: &Report,
     ) -> Option<String> {
         match reply {
-            Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoSuchKey => self.expired += 1,
-            Value::Error(error) => return Some(error),
+            Value::Error(error) if ErrorReply::parse(&error) != ErrorReply::NoSuchKey => return Some(refused(&error)),
+            Value::Error(_) if !has_ttl => return Some(DELETED.to_owned()),
+            Value::Error(_) => self.expired += u64::from(!report.is_lost(database, key)),
             Value::Integer(0) => {
                 self.kept += 1;
                 report.existing(database, key, self.kept);
@@ -111,18 +139,16 @@ impl Staging {
         None
     }
 
-    /// The note for the next batch: how many keys a later run may skip. After any key has failed, this is the number at
-    /// which this run began. `None` until this run has queued a rename.
-    pub(super) fn progress_note(&self, report: &Report) -> Option<String> {
-        let finished = if report.losses() > 0 { 0 } else { self.queued_renames };
-        (self.queued_renames > 0).then(|| self.finished_earlier.saturating_add(finished).to_string())
+    /// The note for the next batch; `None` while no key is finished.
+    pub(super) fn progress_note(&self) -> Option<String> {
+        (self.finished > 0).then(|| self.finished.to_string())
     }
 
-    pub(super) fn summary(&self) -> String {
+    /// The summary of a restore in which all of the `selected` keys are finished, and none is missing.
+    pub(super) fn summary(&self, selected: u64) -> String {
         // The outcome is unknown for the keys of earlier runs, and for batches whose replies were lost with a
         // connection.
-        let unknown =
-            self.finished_earlier.saturating_add(self.queued_renames) - self.restored - self.kept - self.expired;
+        let unknown = selected.saturating_sub(self.restored + self.kept + self.expired);
         let others = [
             (self.kept, "kept ", " that the target already had"),
             (self.expired, "", " had expired"),

@@ -15,6 +15,8 @@ const HASH: &str =
 const STREAM: &str = "TYPE k => stream; XLEN => :1; XRANGE => [[1-2 [f v]]]; XINFO CONSUMERS => [[name c]]; \
     XINFO GROUPS => [[name g last-delivered-id 1-2 entries-read :6 consumers :1 pending :1]]; \
     XPENDING => [[1-2 c :9000000000000 :3]]; XINFO STREAM => [last-generated-id 5-0 max-deleted-entry-id 4-0 entries-added :7]";
+/// A target that is empty at the start of an import, and has a key at its end.
+const FILLED: &str = "0: DBSIZE => :0 then :0 then :1";
 const EQUAL: &str = "both sides are equal\n";
 
 /// A source that lists the key `k`, and a target that lists no keys. Both reply by the rules in `value`.
@@ -150,16 +152,25 @@ fn a_source_that_may_lack_keys_is_refused() {
 fn keys_go_to_the_selected_databases_or_are_named() {
     let written = "INFO all => a then a then rdb_changes_since_last_save:1";
     for (source, target, given, expected) in [
-        ("", "0: DBSIZE => :0 then :0 then :1", "", "imported 1 key; both sides are equal\n"),
+        ("", FILLED, "", "imported 1 key; both sides are equal\n"),
         ("INFO => db15:keys=1; 15: SCAN => [0 [k]]", "", "", "<0: MSET k v, 15: MSET k v> & both sides are equal"),
         ("INFO => db16:keys=1; 16: SCAN => [0 [k]]", "", "", "<0: MSET k v> & only the databases 0 to 15 & failed"),
         ("3: SCAN => [0 [k]]", "0: DBSIZE => :9", "database=3", "<3: MSET k v> & both sides are equal"),
         ("3: SCAN => [0 [k]]", "3: DBSIZE => :9", "database=3 into=5", "<5: MSET k v> & both sides are equal"),
         ("", "5: DBSIZE => :2", "database=3 into=5", "<> & has 2 keys already in database 5"),
         ("", "15: DBSIZE => :1", "", "<> & has 1 key already. Nothing & !--existing"),
-        ("", "", "match=x*", "<> & both sides are equal"),
-        (written, "", "exclude=k*", "<> & left out: the keys that match --exclude \"k*\"; both sides are equal"),
-        (&format!("{written}; INFO k => db1:keys=1"), "", "database=0", EQUAL),
+        ("", "", "match=x*", "<> & left out: the keys outside --match \"x*\" & failed & select none & !not finished"),
+        ("0: DBSIZE => :0; 0: SCAN => [0 []]", "", "match=x*", "<> & imported 0 keys"),
+        ("", FILLED, "match=x*\0k", "<0: MSET k v> & outside --match \"x*\" --match \"k\"; both sides are equal"),
+        (written, FILLED, "exclude=x*", "left out: the keys that match --exclude \"x*\"; both sides are equal"),
+        ("INFO k => db0:keys=1", "", "database=2", "<> & left out: database 0\n & failed & select none"),
+        ("INFO => -NOPERM no", "", "database=2", "<> & left out: database 0\n & failed & select none"),
+        (
+            &format!("{written}; INFO k => db1:keys=1"),
+            FILLED,
+            "database=0",
+            "left out: database 1; both sides are equal",
+        ),
         (&format!("{written}; INFO k => db0:keys=1"), "", "database=0", "still being written"),
         ("TYPE k => ReJSON-RL", "", "", "not carried over: \"k\" in database 0: its type ReJSON-RL & add --exclude"),
         ("TYPE k => -NOPERM no", "", "", "not carried over & 1 key could not be carried over"),
@@ -222,7 +233,7 @@ fn libraries_are_copied_only_with_all_keys() {
         ("FUNCTION => -ERR unknown command; INFO => number_of_libraries:1", "", "", LEFT_OUT),
         ("", LIBRARY, "", "!library & both sides are equal"),
     ] {
-        assert_has(&import(&sides(STRING, source, target), given), expected);
+        assert_has(&import(&sides(STRING, source, &format!("{target}; {FILLED}")), given), expected);
     }
     for (info, expected) in [("", "removed from the target: the library a"), ("run_id:b", "the target keeps libraries")]
     {
@@ -281,7 +292,7 @@ fn a_backup_is_restored_as_the_options_say() {
         (TWO, "2: DBSIZE => :1", "", "<> & --existing keep"),
         (TWO, "", "database=2", "<2: SET NEW 2, 2: RENAMENX NEW b, 2: DEL NEW> & left out: 1 key of database 0"),
         (TWO, "", "database=0 into=3", "<3: SET NEW 1, 3: RENAMENX NEW a, 3: DEL NEW> & restored 1 key\n"),
-        (TWO, "", "match=x", "none of the backup's keys is selected & !SET"),
+        (TWO, "", "match=x", "<> & left out: 1 key of database 2 & failed & select none"),
         (
             TWO,
             "DBSIZE => :1",
@@ -289,17 +300,19 @@ fn a_backup_is_restored_as_the_options_say() {
             "0: RENAME NEW a & 2: RENAME NEW b & 15: DEL NEW> & restored 2 keys\n",
         ),
         (TWO, "0: RENAMENX => :0", "existing=keep", "kept: \"a\" in database 0 & restored 1 key; kept 1 key that"),
-        (TWO, "0: RENAMENX => -ERR no such key", "existing=keep", "restored 1 key; 1 key had expired\n"),
+        (TWO, "0: RENAMENX => -ERR no such key", "existing=keep", "\"a\" in database 0: a client has deleted & failed"),
+        ("SET a 1, PEXPIREAT a 1", "RENAMENX => -ERR no such key", "existing=keep", "0 keys; 1 key had expired\n"),
+        ("DEL l, RPUSH l a, RPUSH l b", "RPUSH => :1 then -ERR no", "existing=replace", "!RENAME & failed"),
         (TWO, "0: RENAMENX => -ERR no", "existing=keep", "not carried over: \"a\" & failed & !DEL a"),
         (TWO, "0: SET a => -ERR no", "", "not carried over: \"a\" & Run the same command again & !--match"),
         ("DEL s, XGROUP CREATE s g 0 MKSTREAM", "", "database=0", "0: XGROUP CREATE NEW g 0 MKSTREAM"),
-        ("SET leasekv:import 1, SET leasekv:import:0123456789abcdef 1", "", "database=0", "restored 0 keys\n"),
+        ("SET leasekv:import 1, SET leasekv:import:0123456789abcdef 1", "", "existing=keep", "restored 0 keys\n"),
         ("SET leasekv:import:a 1, SET leasekv:import:0123456789abcdeg 1", "", "database=0", "restored 2 keys\n"),
         ("SET a 1, PEXPIREAT a 1, SET b 1, PEXPIREAT b 4000000000000", "", "", "restored 1 key; 1 key had expired\n"),
         (FIELDS, "", "", "0: HPEXPIREAT h 1 FIELDS 1 f> & restored 1 key\n"),
         (&format!("{FIELDS}, DEL i, HSET i f v, HPEXPIREAT i 1 FIELDS 1 f, PEXPIREAT i 1"), "", "", "1 key; 1 key had"),
         (FIELDS, "INFO => log_version:5", "", "<> & Nothing was imported"),
-        (FIELDS, "INFO => log_version:5", "match=x", "restored 0 keys\n"),
+        (&format!("{FIELDS}, SET x 1"), "INFO => log_version:5", "match=x", "restored 1 key\n"),
         ("SET a 1, FLUSHALL x", "", "", "<> & Nothing was imported"),
         ("SET a 1, SET b 1, APPEND a 2", "", "database=0", "<> & do not follow each other"),
         (EXTRAS, "SCRIPT => -ERR no", "", "the target refuses a script"),
@@ -322,7 +335,13 @@ fn only_the_same_backup_continues_a_restore() {
         ("", TWO, "a b", "", "continuing the import & restored 2 keys\n"),
         ("", TWO, "a c", "", "<> & not written by the import: \"c\" & !\"a\""),
         ("", "SET a 1, SET b 3", "", "", "<> & an unfinished import from the backup"),
-        ("database=0", TWO, "", "database=1 into=0", "<> & an unfinished import from database 0 of the backup"),
+        (
+            "database=0",
+            "SELECT 1, SET a 1",
+            "",
+            "database=1 into=0",
+            "<> & an unfinished import from database 0 of the backup",
+        ),
         ("existing=keep", TWO, "", "existing=replace", "<> & an unfinished import from"),
         (
             "existing=keep",
@@ -337,5 +356,52 @@ fn only_the_same_backup_continues_a_restore() {
         assert_has(&restore(TWO, &target, first), "Run the same command again");
         target.set(&format!("WATCH => OK; 0: SCAN => [0 [{scan}]]"));
         assert_has(&restore(requests, &target, given), expected);
+    }
+}
+
+/// Each key is large enough to end a batch. Runs are interrupted before their n-th batch, and some keys fail at first.
+#[test]
+fn a_restore_that_is_interrupted_twice_restores_each_key_once() {
+    let backup =
+        ["a", "b", "c", "d", "e"].map(|key| format!("DEL {key}, RPUSH {key} {}", key.repeat(800_000))).join(", ");
+    let renamed = |target: &Scripted| {
+        let renames = target.take(": RENAME ").into_iter().filter_map(|it| it.chars().next_back());
+        renames.collect::<String>()
+    };
+    for (first, second) in [(1, 1), (2, 1), (2, 2), (3, 2), (2, 4), (4, 3), (9, 2), (9, 9)] {
+        for limits in [[16 << 20; 2], [700_000, 16 << 20], [16 << 20, 700_000]] {
+            let (target, mut all) = (Scripted::new(""), String::new());
+            for (batches, max_request) in [(first, limits[0]), (second, limits[1]), (99, 16 << 20)] {
+                let watches = "OK then ".repeat(batches);
+                target.set(&format!(
+                    "WATCH => {watches}-ERR no; CONFIG GET => [client-query-buffer-limit {max_request}]"
+                ));
+                let is_done = !restore(&backup, &target, "existing=replace").contains("failed");
+                all += &renamed(&target);
+                if is_done {
+                    break;
+                }
+            }
+            assert_eq!((&all[..], target.state().marker.len()), ("abcde", 0), "{first} {second} {limits:?}");
+        }
+    }
+}
+
+#[test]
+fn a_value_that_spans_batches_is_renamed_only_if_all_replies_show_it_complete() {
+    let backup = format!("DEL l{}, SET z 1", format!(", RPUSH l {}", "x".repeat(400_000)).repeat(5));
+    for (rules, renames, expected) in [
+        ("EXISTS => :1", 1, "restored 2 keys\n"),
+        ("EXISTS => :0", 0, "\"l\" in database 0: a client has deleted it & failed"),
+        ("EXISTS => :1; RPUSH leasekv:import: => :1 then -ERR no then :2", 0, "the target refuses it & failed"),
+        // The replies to the list's first batch are lost, so a second pass writes it again.
+        ("EXISTS => :1; EXEC => OK then cut then OK", 1, "restored 2 keys\n"),
+    ] {
+        let target = Scripted::new(rules);
+        let said = restore(&backup, &target, "existing=replace");
+        let counts = ["RENAME NEW l", "RENAME NEW z"].map(|it| said.matches(it).count());
+        assert_eq!(counts, [renames, 1], "{rules}");
+        assert_eq!(said.matches("RPUSH NEW").count(), if rules.contains("cut") { 10 } else { 5 }, "{rules}");
+        assert_has(said.split_once('>').expect("the writes come first").1, expected);
     }
 }

@@ -18,7 +18,7 @@
 //! import. For that run, the marker holds two more things:
 //!
 //! - The *fingerprints* (hashes) of the [keys that were written](super::ownership), which distinguish them from the
-//!   keys of other clients.
+//!   keys of other clients. With [`Staging`], those of the keys that are missing instead.
 //! - *Notes*, which are short texts: the source's [eviction counter](super::eviction), or the progress of a restore.
 //!
 //! Terms:
@@ -36,8 +36,9 @@ use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now
 use super::error::Error;
 use super::fields;
 use super::link::{Dialer, Link};
+use super::open_value::OpenValue;
 use super::ownership::{self, Fingerprint, Listing};
-use super::report::{Report, counted};
+use super::report::{DELETED, Report, counted, refused};
 use super::selection::{Existing, MARKER, Selection};
 use super::staging::Staging;
 use super::target::{Destination, NO_FIELD_TTLS, Target, no_permission, permitted};
@@ -99,7 +100,7 @@ struct Batch {
     infos: Vec<RequestInfo>,
     /// The keys of the requests, one after the other.
     keys: Vec<u8>,
-    /// The fingerprints of the keys that the requests may create.
+    /// The fingerprints for the marker: of the keys that the requests may create, or those from [`Staging`].
     created: Vec<Fingerprint>,
     /// The database that is selected after the last request.
     database: usize,
@@ -114,8 +115,19 @@ struct RequestInfo {
     /// If the request has a time: the byte offset of its placeholder, and the time on the import's clock. The time is
     /// converted to the leader's clock on each send, because the leader can change.
     time: Option<(usize, i64)>,
-    /// Whether the request is a [`Staging::rename`].
-    is_rename: bool,
+    role: Role,
+}
+
+/// What the reply to a request means.
+#[derive(Clone, Copy)]
+enum Role {
+    Write,
+    /// The `EXISTS` before a request that continues an [`OpenValue`].
+    Probe,
+    /// A [`Staging::rename`].
+    Rename {
+        has_ttl: bool,
+    },
 }
 
 impl Batch {
@@ -131,8 +143,13 @@ impl Batch {
         self.select(database);
         self.requests.push(words);
         let range = self.keys.len()..self.keys.len() + key.len();
-        self.infos.push(RequestInfo { database, key: range, time, is_rename: false });
+        self.infos.push(RequestInfo { database, key: range, time, role: Role::Write });
         self.keys.extend(key);
+    }
+
+    fn push_as(&mut self, role: Role, database: usize, key: &[u8], words: &[&[u8]]) {
+        self.push(database, key, words, None);
+        self.infos.last_mut().expect("it was pushed").role = role;
     }
 
     fn select(&mut self, database: usize) {
@@ -206,6 +223,12 @@ fn not_empty(keys: u64, selection: &Selection, is_backup: bool) -> String {
     )
 }
 
+/// Returns the newest note in the marker.
+fn read_note(target: &mut Target) -> Result<Option<String>, Error> {
+    let first = target.ask_one(target.dialer.marker_database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
+    Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
+}
+
 /// The marks that the batches append to the marker.
 struct Marks {
     /// Distinguishes this process from other imports.
@@ -266,8 +289,12 @@ pub(super) struct Writer<'a> {
     /// How many of the backup's requests were passed to the writer. The marker stores this number instead of
     /// fingerprints: see [`Listing`]. `None` for an import from a server, and with [`Staging`].
     position: Option<u64>,
+    /// The keys that were given up while there is a `position`.
+    missing: Vec<Fingerprint>,
     /// Present if a backup is restored into a cluster that may be in use.
     staging: Option<Staging>,
+    /// The value that is being written, if the source is a backup.
+    value: Option<OpenValue>,
     /// The number of requests at which a batch is full.
     batch_requests: usize,
     /// Set while the import overwrites keys that it has copied before. The marker already has their fingerprints, so
@@ -290,8 +317,6 @@ impl<'a> Writer<'a> {
     ) -> Result<Writer<'a>, Error> {
         let database = selection.marker_database();
         let mut target = Target::to(destination, database, report);
-        let staging = (listing.is_some() && !selection.has_no_option_but_exclude())
-            .then(|| Staging::new(&source, selection.existing.unwrap_or(Existing::Keep)));
         let marker = target.ask_one(database, &LAST_MARK)?;
         let is_continuing = match (Marks::source_of(&marker), target.count(selection.scope())?) {
             (Some(earlier), _) if earlier == source => true,
@@ -306,6 +331,10 @@ impl<'a> Writer<'a> {
             (None, keys) if keys == 0 || selection.existing.is_some() => false,
             (None, keys) => return Err(not_empty(keys, selection, listing.is_some()).into()),
         };
+        // A restore without options has a note only after `record_missing_keys`.
+        let is_staged = listing.is_some()
+            && (!selection.has_no_option_but_exclude() || is_continuing && read_note(&mut target)?.is_some());
+        let staging = is_staged.then(|| Staging::new(&source, selection.existing.unwrap_or(Existing::Keep)));
         if is_continuing && staging.is_none() {
             ownership::check(&mut target, selection.scope(), listing, report)?;
         }
@@ -321,6 +350,8 @@ impl<'a> Writer<'a> {
             is_continuing,
             position: (listing.is_some() && staging.is_none()).then_some(0),
             staging,
+            value: None,
+            missing: Vec::new(),
             batch_requests: if selection.has_no_option_but_exclude() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
             is_rewriting: false,
             refused: None,
@@ -331,7 +362,7 @@ impl<'a> Writer<'a> {
         // Read the note only now. Our first batch has changed the marker, so no delayed batch of an earlier run can
         // still be applied.
         if let Some(mut staging) = writer.staging.take() {
-            staging.finished_earlier = writer.note()?.and_then(|note| note.parse().ok()).unwrap_or(0);
+            staging.resume(writer.note()?, ownership::unpaired(&mut writer.target)?);
             writer.staging = Some(staging);
         }
         Ok(writer)
@@ -351,19 +382,43 @@ impl<'a> Writer<'a> {
         self.refused.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    pub(super) fn staging(&self) -> Option<&Staging> {
-        self.staging.as_ref()
+    pub(super) fn staging(&mut self) -> Option<&mut Staging> {
+        self.staging.as_mut()
     }
 
-    /// With [`Staging`], renames the temporary key to `key`, now that its value is complete.
-    pub(super) fn end_key(&mut self, database: usize, key: &[u8]) -> Result<(), Error> {
-        let Some(staging) = self.staging.as_mut().filter(|_| !self.report.is_lost(database, key)) else {
+    /// Announces that the next requests write this value of a backup. Ends the previous value.
+    pub(super) fn begin_value(&mut self, value: OpenValue) -> Result<(), Error> {
+        self.end_value().map(|()| self.value = Some(value))
+    }
+
+    /// Ends the value that is being written, if any. With [`Staging`], the temporary key is renamed if it is complete.
+    pub(super) fn end_value(&mut self) -> Result<(), Error> {
+        if self.staging.is_some() && self.value.as_ref().is_some_and(OpenValue::needs_replies) {
+            self.drain()?;
+        }
+        let (Some(value), Some(staging)) = (self.value.take(), &mut self.staging) else { return Ok(()) };
+        let OpenValue { database, key, number, has_ttl, is_in_doubt, .. } = value;
+        let is_lost = self.report.is_lost(database, &key);
+        staging.finish(number);
+        staging.needs_another_pass |= is_in_doubt && !is_lost;
+        self.filling.created.extend(staging.set_missing(Fingerprint::of(database, &key), is_lost || is_in_doubt));
+        if !is_lost && !is_in_doubt {
+            self.filling.push_as(Role::Rename { has_ttl }, database, &key, &staging.rename(&key));
+        }
+        // End the batch between two values where possible, because a value that spans batches costs a round trip.
+        self.send_if_filled_to(75)
+    }
+
+    /// Ends a restore without [`Staging`] that has written all its `keys` except some that were given up. The operator
+    /// may let clients use the target now. So this stores the progress as [`Staging`] does, and a later run restores
+    /// only the missing keys, as with `--existing keep`.
+    pub(super) fn record_missing_keys(&mut self, keys: u64) -> Result<(), Error> {
+        if self.missing.is_empty() {
             return Ok(());
-        };
-        self.filling.push(database, key, &staging.rename(key), None);
-        self.filling.infos.last_mut().expect("it was pushed").is_rename = true;
-        staging.queued_renames += 1;
-        self.send_if_full()
+        }
+        (self.position, self.filling.created) = (None, std::mem::take(&mut self.missing));
+        self.set_note(Some(keys.to_string()));
+        self.drain()
     }
 
     /// With [`Staging`], deletes the temporary key in each database, in case its last value was not renamed.
@@ -398,9 +453,7 @@ impl<'a> Writer<'a> {
 
     /// Returns the last note that an earlier run has left.
     pub(super) fn note(&mut self) -> Result<Option<String>, Error> {
-        let database = self.marker_database();
-        let first = self.target_after_batch()?.ask_one(database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
-        Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
+        read_note(self.target_after_batch()?)
     }
 
     /// Adds a note for later runs to the marker, as part of the next batch.
@@ -598,15 +651,23 @@ impl<'a> Writer<'a> {
         if words[0] != b"DEL" && staged.is_none() && !self.is_rewriting {
             self.filling.created.push(Fingerprint::of(database, key));
         }
+        let value = self.value.as_mut().filter(|value| (value.database, &value.key[..]) == (database, key));
+        if value.is_some_and(|value| value.add(words[0])) {
+            let written = name.as_ref().map_or(key, |name| &name.0[..]);
+            self.filling.push_as(Role::Probe, database, key, &[b"EXISTS", written]);
+        }
         if bytes > MAX_BATCHED_BYTES {
             return self.write_alone(database, key, words);
         }
         self.filling.push(database, key, words, time);
-        self.send_if_full()
+        self.send_if_filled_to(100)
     }
 
-    fn send_if_full(&mut self) -> Result<(), Error> {
-        match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.infos.len() >= self.batch_requests {
+    /// Sends the batch if it has reached this percentage of either of its limits.
+    fn send_if_filled_to(&mut self, percent: usize) -> Result<(), Error> {
+        let has_reached = |amount: usize, limit: usize| amount * 100 >= limit * percent;
+        let Batch { requests, infos, .. } = &self.filling;
+        match has_reached(requests.from(0).len(), BATCH_BYTES) || has_reached(infos.len(), self.batch_requests) {
             true => self.send(),
             false => Ok(()),
         }
@@ -621,7 +682,7 @@ impl<'a> Writer<'a> {
         // This request can be retried. It makes sure that we are connected to the leader, with `database` selected.
         self.target.ask_one(database, &[b"DBSIZE"])?;
         match self.target.attempt(|connection| connection.call(words))? {
-            Some(Value::Error(error)) => self.give_up(database, key, &format!("the target refuses it: {error}")),
+            Some(Value::Error(error)) => self.give_up(database, key, &refused(&error)),
             Some(_) => Ok(()),
             None => Err("the connection to the target broke while a very large element was being sent".into()),
         }
@@ -631,7 +692,15 @@ impl<'a> Writer<'a> {
     /// deleted, because the parts are in the temporary key, and the real key may belong to a client.
     pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), Error> {
         let may_exist = self.may_have(database, key);
-        if !self.report.lose(database, key, reason)? || !may_exist || self.staging.is_some() {
+        let is_new = self.report.lose(database, key, reason)?;
+        if let Some(staging) = &mut self.staging {
+            self.filling.created.extend(staging.set_missing(Fingerprint::of(database, key), true));
+            return Ok(());
+        }
+        if is_new && self.position.is_some() {
+            self.missing.push(Fingerprint::of(database, key));
+        }
+        if !is_new || !may_exist {
             return Ok(());
         }
         if self.filling.requests.from(0).len() >= BATCH_BYTES {
@@ -645,7 +714,8 @@ impl<'a> Writer<'a> {
     /// it.
     fn send(&mut self) -> Result<(), Error> {
         self.await_batch()?;
-        self.set_note(self.staging.as_ref().and_then(|staging| staging.progress_note(self.report)));
+        self.value.iter_mut().for_each(OpenValue::note_batch_sent);
+        self.set_note(self.staging.as_ref().and_then(Staging::progress_note));
         let database = self.marker_database();
         let mut batch = std::mem::replace(&mut self.filling, Batch::new(database));
         let (key, text) = (MARKER.as_bytes(), self.marks.text(self.marks.number));
@@ -674,7 +744,10 @@ impl<'a> Writer<'a> {
         loop {
             match self.target.attempt(|connection| self.marks.send(&batch, connection))? {
                 Some(true) => self.sent = Some(batch),
-                Some(false) => self.note_applied(),
+                Some(false) => {
+                    self.value.iter_mut().for_each(OpenValue::note_replies_lost);
+                    self.note_applied();
+                }
                 None => continue,
             }
             return Ok(());
@@ -696,14 +769,15 @@ impl<'a> Writer<'a> {
             self.note_applied();
             for (info, reply) in batch.infos.iter().zip(replies) {
                 let key = &batch.keys[info.key.clone()];
-                let error = match (&mut self.staging, reply) {
-                    (Some(staging), reply) if info.is_rename => {
-                        staging.record_rename(info.database, key, reply, self.report)
+                let failure = match (info.role, &mut self.staging, reply) {
+                    (Role::Rename { has_ttl }, Some(staging), reply) => {
+                        staging.record_rename((info.database, key), has_ttl, reply, self.report)
                     }
-                    (_, Value::Error(error)) => Some(error),
+                    (Role::Probe, _, Value::Integer(0)) => Some(DELETED.to_owned()),
+                    (.., Value::Error(error)) => Some(refused(&error)),
                     _ => None,
                 };
-                match (error.map(|error| format!("the target refuses it: {error}")), &mut self.refused) {
+                match (failure, &mut self.refused) {
                     (Some(reason), Some(refused)) => _ = refused.entry((info.database, key.to_vec())).or_insert(reason),
                     (Some(reason), None) => self.give_up(info.database, key, &reason)?,
                     (None, _) => {}
