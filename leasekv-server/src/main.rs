@@ -2,8 +2,10 @@
 //! servers on this machine.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufReader, Write};
+use std::fs::{File, Permissions};
+use std::io::{BufReader, ErrorKind, StdoutLock, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,10 +67,8 @@ fn server(arguments: Arguments) -> ExitCode {
     }
     let (settings, safeguards, users, warnings) = match task {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
-        Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
-        Ok(Task::DumpUntil { settings, until }) => {
-            return status(dump::from_history(&settings, &until, std::io::stdout().lock()));
-        }
+        Ok(Task::Dump { settings, from, timeout }) => return print_backup(|to| dump(&settings, from, timeout, to)),
+        Ok(Task::DumpUntil { settings, until }) => return print_backup(|to| dump::from_history(&settings, &until, to)),
         Ok(Task::ListWrites { settings, since, until }) => {
             return status(history::list_writes(
                 &settings,
@@ -120,7 +120,7 @@ enum Task {
     Serve(Settings, Safeguards, Option<UsersFile>, Vec<String>),
     Dump {
         settings: Settings,
-        at: Option<Vec<String>>,
+        from: DumpSource,
         timeout: Duration,
     },
     DumpUntil {
@@ -133,6 +133,16 @@ enum Task {
         until: Option<String>,
     },
     CheckBackup(String),
+}
+
+/// Whose keys a `--dump` without `--until` asks for.
+enum DumpSource {
+    /// Those of the cluster with the members in `--at`.
+    Members(Vec<String>),
+    /// Those of the cluster in the config file.
+    Config,
+    /// The command line asks for the directory's keys, even if they are out of date.
+    Directory,
 }
 
 /// Chooses the task, and reads the settings that it needs.
@@ -152,9 +162,14 @@ fn read(mut arguments: Arguments) -> Result<Task, Fatal> {
             if is_remote && found.contains_key(SKIP_ENTRY.name) {
                 return Err("--skip-entry cannot be used with --at: it reads the directory --data".to_owned().into());
             }
+            let wants_files = given.is_on_command_line("data") || found.contains_key(SKIP_ENTRY.name);
             let settings = read_settings(given, &found, if is_remote { Purpose::Client } else { Purpose::Dump })?;
-            let at = is_remote.then(|| read_at(&found, &settings)).transpose()?;
-            Ok(Task::Dump { settings, at, timeout: read_timeout(&found, &dump::TIMEOUT.as_secs().to_string())? })
+            let from = match (is_remote, wants_files) {
+                (true, _) => DumpSource::Members(read_at(&found, &settings)?),
+                (false, true) => DumpSource::Directory,
+                (false, false) => DumpSource::Config,
+            };
+            Ok(Task::Dump { settings, from, timeout: read_timeout(&found, &dump::TIMEOUT.as_secs().to_string())? })
         }
         (None, false) => match ["at", "user", "timeout"].into_iter().find(|name| found.contains_key(name)) {
             Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`").into()),
@@ -189,16 +204,31 @@ fn read_history_task(given: GivenOptions, found: &BTreeMap<&str, String>) -> Res
 }
 
 /// Runs `--dump`.
-fn dump(settings: &Settings, at: Option<Vec<String>>, timeout: Duration) -> ExitCode {
-    let to = std::io::stdout().lock();
-    let done = match at {
-        Some(at) => dump::from_cluster(at, settings, timeout, to),
-        None => {
-            warn_of_failed_replay(settings);
-            dump::from_member(settings, timeout, to)
-        }
+fn dump(settings: &Settings, from: DumpSource, timeout: Duration, to: impl Write) -> Result<(), String> {
+    let from_member = match from {
+        DumpSource::Members(at) => return dump::from_cluster(at, settings, timeout, to),
+        DumpSource::Config => dump::from_config,
+        DumpSource::Directory => dump::from_member,
     };
-    status(done)
+    warn_of_failed_replay(settings);
+    from_member(settings, timeout, to)
+}
+
+/// Lets `write` print a backup. If stdout is a regular file, other users lose their permissions on it first, and the
+/// command succeeds only once the file is on the disk: some file systems report a lack of space only then.
+fn print_backup(write: impl FnOnce(StdoutLock<'static>) -> Result<(), String>) -> ExitCode {
+    let file = std::io::stdout().as_fd().try_clone_to_owned().map(File::from).ok();
+    let regular = file.and_then(|file| Some((file.metadata().ok().filter(|it| it.is_file())?, file)));
+    if let Some((metadata, file)) = &regular {
+        // This fails if the file is another user's, or if its file system has no modes. The backup matters more.
+        let _ = file.set_permissions(Permissions::from_mode(metadata.permissions().mode() & 0o7770));
+    }
+    status(write(std::io::stdout().lock()).and_then(|()| match regular.map(|(_, file)| file.sync_data()) {
+        Some(Err(error)) if !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+            Err(format!("cannot write the keys: {error}"))
+        }
+        _ => Ok(()),
+    }))
 }
 
 /// The exit status of a task that reads keys or writes. Prints its error, if any.

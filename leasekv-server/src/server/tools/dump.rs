@@ -1,8 +1,8 @@
 //! `--dump`: prints all keys as Redis requests, which restore the keys in any Redis-compatible server.
 //!
 //! The keys are normally copied from the leader. If no server is running on the data directory, they are read from its
-//! files instead. With `--until`, they are rebuilt from the member's [`history`], the old snapshots and log that it
-//! keeps for point-in-time recovery.
+//! files instead, provided that they are a single server's, or that the operator has asked for them. With `--until`,
+//! they are rebuilt from the member's [`history`], the old snapshots and log that it keeps for point-in-time recovery.
 //!
 //! A backup begins with a *label*, which says when and from where it was made, and ends with a checksum.
 //!
@@ -27,6 +27,7 @@ use crate::server::backup::seal::Sealer;
 use crate::server::config::settings::Settings;
 use crate::server::process::machine;
 use files::{Source, Stored};
+use leasekv::id::Id;
 
 /// The default for how long a dump looks for a leader. It exceeds the default of `--max-request-time`, so that a dump
 /// can wait for a leader that is busy with one long script.
@@ -50,7 +51,45 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
 ///
 /// As for [`dump`].
 pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
-    let Stored { keys, identity, index } = match files::open(settings)? {
+    from_source(files::open(settings)?, settings, timeout, to)
+}
+
+/// Like [`from_member`], if only a config file names the directory. The operator then wants the cluster's keys, and the
+/// files of a stopped member lack all that its peers have done since. So those peers are asked instead.
+///
+/// # Errors
+///
+/// As for [`dump`], or for [`from_cluster`] if the peers are asked.
+pub fn from_config(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+    let mut peers = peers_in_options(settings);
+    if peers.is_empty() || files::is_in_use(&settings.data) {
+        // A single server may have got peers that its options do not name.
+        peers = match files::open(settings)? {
+            Source::Files(stored) if stored.peers.is_some() => stored.peers.unwrap_or_default(),
+            source => return from_source(source, settings, timeout, to),
+        };
+    }
+    let download = leaders::of_one_cluster(peers, settings).and_then(|at| {
+        from_leader::through_members(at, settings, timeout).map_err(|problem| {
+            let data = settings.data.display();
+            format!(
+                "no server runs on {data}, and the other members give no backup: {problem}\nName running members with \
+                 --at HOST:PORT. To read this member's files instead, which may lack acknowledged writes, add --data {data}"
+            )
+        })
+    });
+    download?.copy(to)
+}
+
+/// The addresses of the other members in `--members`, `--peers` and `--join`.
+fn peers_in_options(settings: &Settings) -> Vec<String> {
+    let own = settings.own_address(settings.id.unwrap_or(Id(1)), None);
+    let named = settings.members.iter().chain(settings.peers.values()).chain(&settings.join);
+    named.filter(|address| **address != own).cloned().collect()
+}
+
+fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+    let Stored { keys, identity, index, .. } = match source {
         Source::Files(stored) => *stored,
         Source::Server => return from_leader::through_own_server(settings, timeout)?.copy(to),
         Source::History => return from_history(settings, "now", to),

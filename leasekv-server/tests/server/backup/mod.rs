@@ -18,3 +18,4 @@ mod mistakes_page;
 mod point_in_time;
 mod removed_files;
 mod round_trip;
+mod stopped_member;

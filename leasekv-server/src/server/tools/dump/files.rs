@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
+use std::path::Path;
 
 use crate::redis::Keyspace;
 use crate::server::config::settings::Settings;
@@ -20,6 +21,8 @@ pub(super) struct Stored {
     pub identity: Identity,
     /// The index of the last entry in the directory's log.
     pub index: Index,
+    /// The addresses of the other members, as far as the log has them. `None` for a single server.
+    pub peers: Option<Vec<String>>,
 }
 
 /// The source from which a dump must take the keys of a data directory.
@@ -30,6 +33,11 @@ pub(super) enum Source {
     /// The newest snapshot already includes an entry that `--skip-entry` names. So the keys must be rebuilt from the
     /// history, which keeps older snapshots and log.
     History,
+}
+
+/// Whether a server is running on the data directory.
+pub(super) fn is_in_use(data: &Path) -> bool {
+    File::open(data.join(LOCK)).is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// Reads all keys from the data directory's files. If they cannot supply the keys, returns the [`Source`] to use
@@ -73,9 +81,15 @@ pub(super) fn open(settings: &Settings) -> Result<Source, String> {
     let options = Replay::options(&identity, skipped, &mut marker);
     let (_, contents) = opening::recover(ReadOnly(path), disk::Settings::default(), options, opening::Applying::All)
         .map_err(|error| identity::with_remedy(error, path))?;
+    // All entries were applied, so the snapshot has the newest configuration.
+    let configuration =
+        contents.recovered.as_ref().and_then(|it| it.consensus.snapshot.as_ref()?.configuration.as_ref());
+    let seats = configuration.into_iter().flat_map(|it| &it.seats).filter(|(id, _)| **id != identity.id);
+    let peers = Vec::from_iter(seats.map(|(_, seat)| seat.address.clone()));
+    let is_single = peers.is_empty() && (configuration.is_some() || identity.is_only_initial_member(identity.id));
     let (index, keys) = match contents.recovered {
         Some(recovered) => (recovered.consensus.base().index, Replay::finish(recovered).store),
         None => (Index::ZERO, Keyspace::new(identity.seed)),
     };
-    Ok(Source::Files(Box::new(Stored { keys, identity, index })))
+    Ok(Source::Files(Box::new(Stored { keys, identity, index, peers: (!is_single).then_some(peers) })))
 }
