@@ -98,7 +98,7 @@ fn drill(keys: usize) {
     let time = |what: &str, start: Instant| {
         println!("{keys} keys: {what} after {:.1} s", start.elapsed().as_secs_f64());
     };
-    let lost = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let stop = StopGuard(&is_over);
         let load = scope.spawn(|| {
             let (addresses, mut connection, mut longest) = (cluster.addresses(), None, Duration::ZERO);
@@ -122,28 +122,23 @@ fn drill(keys: usize) {
         time("the flush is found", start);
         machine.run("> before.resp");
         time("the backup is made", start);
-        // As the page says, a write that precedes the flush in the same entry is not in the backup.
-        let entry = machine
-            .run_script("leasekv-server --data /var/lib/leasekv/saved --list-writes --since 1042 | sed /FLUSH/q");
-        let lost = entry.split_whitespace().find_map(|key| key.strip_prefix("new:")?.parse::<usize>().ok());
         machine.run("rm -r");
         assert!(machine.run("server.conf --existing keep").contains("kept: "));
         time("all are back", start);
         drop(stop);
         let longest = load.join().expect("it writes");
         println!("the slowest of {} other writes took {longest:.0?}", rounds.load(Ordering::Relaxed));
-        lost
     });
 
     let mut client = cluster.leader_client();
-    let rounds: Vec<usize> = (0..rounds.into_inner()).filter(|round| Some(*round) != lost).collect();
-    for_each(&mut client, rounds.len(), |at| (request(&["GET", &format!("new:{}", rounds[at])]), Value::bulk("new")));
-    let overwritten: HashSet<usize> = rounds.iter().map(|round| 2 * round % keys).collect();
+    let rounds = rounds.into_inner();
+    for_each(&mut client, rounds, |round| (request(&["GET", &format!("new:{round}")]), Value::bulk("new")));
+    let overwritten: HashSet<usize> = (0..rounds).map(|round| 2 * round % keys).collect();
     for_each(&mut client, keys, |number| {
         let expected = if overwritten.contains(&number) { "new".to_owned() } else { value(number) };
         (request(&["GET", &format!("old:{number}")]), Value::bulk(&expected))
     });
-    assert_eq!(client.submit(&["DBSIZE"]).text(), (1 + keys + rounds.len()).to_string());
+    assert_eq!(client.submit(&["DBSIZE"]).text(), (1 + keys + rounds).to_string());
 }
 
 #[test]
@@ -168,7 +163,7 @@ fn the_writes_of_a_bad_script_are_undone() {
     machine.run("cp -al");
     machine.find("grep user:", "DEL");
     machine.run("> before.resp");
-    assert!(machine.run("--into 15").contains("restored 2 keys"));
+    assert!(machine.run("--into 15 --match 'user:*'").contains("restored 2 keys"));
     assert_eq!(client.submit(&["EXISTS", "user:1"]), Value::Integer(0));
     assert!(machine.run("'user:*' --existing replace").contains("restored 2 keys"));
     let values = client.submit(&["MGET", "user:1", "user:2", "user:3", "order:1"]);
@@ -216,10 +211,28 @@ fn workers_that_go_on_polling_get_each_flushed_job_once() {
 }
 
 #[test]
+fn the_old_jobs_of_a_list_are_merged_ahead_of_the_new_ones() {
+    const OLD_JOBS: usize = 5_002;
+    for (push, pop, end) in [("LPUSH", "RPOP", "RIGHT"), ("RPUSH", "LPOP", "LEFT")] {
+        let cluster = Cluster::with_data(1, &[]);
+        let (mut client, mut machine) = (cluster.client(0), Machine::of(&cluster, 0));
+        repeat(&mut client, OLD_JOBS, &format!("r('{push}', 'jobs', i)"));
+        send(&mut client, &format!("FLUSHALL; {push} jobs {} {}", OLD_JOBS + 1, OLD_JOBS + 2));
+        machine.run("cp -al");
+        assert!(machine.follow("After a flush", "FLUSHALL").contains("kept: \"jobs\""));
+        machine.run("--match jobs");
+        let moved = [(); 3].map(|()| client.submit(&["EVAL", block(PAGE, "unpack(jobs)"), "1", "jobs", end]).integer());
+        assert_eq!(moved, [5_000, 2, 0]);
+        let jobs = client.submit(&[pop, "jobs", "9999"]).into_list();
+        assert!(jobs.iter().map(Value::text).eq((1..=OLD_JOBS + 2).map(|it| it.to_string())), "{end}");
+    }
+}
+
+#[test]
 fn no_import_sets_back_a_counter_in_another_database() {
     let cluster = Cluster::with_data(1, &[]);
     let (mut client, mut machine) = (cluster.client(0), Machine::of(&cluster, 0));
-    send(&mut client, "SELECT 1; SET user:count 10; SELECT 0; FLUSHDB; SELECT 1; INCRBY user:count 50");
+    send(&mut client, "SET user:1 a; SELECT 1; SET user:count 10; SELECT 0; FLUSHDB; SELECT 1; INCRBY user:count 50");
     machine.run("cp -al");
     machine.follow("After a flush", "FLUSHDB");
     PAGE.lines()

@@ -10,6 +10,7 @@ mod import {
 mod dump_and_restore;
 pub(crate) mod dump_at;
 mod field_ttls;
+mod flush_entries;
 mod history;
 mod import_of_backups;
 mod import_while_in_use;
