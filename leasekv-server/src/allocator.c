@@ -3,6 +3,7 @@
  * `build.rs` links this file into the program alone.
  */
 
+#include <malloc.h>
 #include <mimalloc.h>
 #include <sys/resource.h>
 
@@ -22,5 +23,9 @@ __attribute__((constructor)) static void spare_address_space(void) {
     mi_option_set(mi_option_arena_eager_commit, 0);
     mi_option_set(mi_option_arena_max_object_size, 1 << 10);
     mi_option_set(mi_option_remap_threshold, 0);
+#ifdef M_ARENA_MAX
+    /* glibc would map 64 MiB for each thread, although only the C library itself uses its allocator. */
+    mallopt(M_ARENA_MAX, 1);
+#endif
   }
 }
