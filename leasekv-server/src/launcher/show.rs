@@ -15,6 +15,7 @@ use super::plan::{self, Plan};
 use super::processes::{self, Server};
 use super::server_info::ServerInfo;
 use crate::server::config::command_line;
+use crate::server::process::machine::MemoryLimits;
 use leasekv::text::printable;
 
 /// The time between two updates of the status lines.
@@ -46,8 +47,10 @@ fn run(plan: &Plan) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let directory = printable(&plan.directory.to_string_lossy());
     let mut servers = Vec::new();
+    // By default, each server would take half of the machine for its keys.
+    let max_memory = MemoryLimits::read().default_max_memory(plan.addresses.len()).unwrap_or(0).to_string();
     for (standalone, number) in plan.standalone_addresses.iter().zip(1..) {
-        let options = ["--listen-standalone", &standalone.to_string()];
+        let options = ["--listen-standalone", &standalone.to_string(), "--max-memory", &max_memory];
         match Server::start_with(&program, number, &plan.addresses, &plan.directory, &options) {
             Ok(server) => servers.push(server),
             Err(error) => {

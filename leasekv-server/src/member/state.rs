@@ -1,6 +1,7 @@
 //! The [`Member`] type: its components, its constructor, and its settings.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::clients::{Clients, Requests};
 use super::cluster::{Configurator, LostLeader, Succession};
@@ -8,6 +9,7 @@ use super::forwarding::Forwarding;
 use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Pacing, Reads};
 use super::options::Options;
 use super::proposing::{Proposer, Space};
+use crate::redis::request_limits::ProcessMemory;
 use crate::redis::{DiskRoom, Keyspace, LogVersion, RequestLimits};
 use leasekv::consensus::{Consensus, Index, Members, Time};
 use leasekv::id::Id;
@@ -144,6 +146,11 @@ impl Member {
     pub fn set_limits(&mut self, limits: RequestLimits) {
         self.max_memory = limits.max_memory;
         self.core.keyspace_mut().set_limits(limits);
+    }
+
+    /// See [`Keyspace::set_process_memory`].
+    pub(crate) fn set_process_memory(&mut self, process: Option<Arc<dyn ProcessMemory>>, has_default_max_memory: bool) {
+        self.core.keyspace_mut().set_process_memory(process, has_default_max_memory);
     }
 
     /// Sets whether `FLUSHALL` and `FLUSHDB` are refused in the scripts that this member runs as the leader.

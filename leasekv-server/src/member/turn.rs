@@ -149,7 +149,11 @@ impl Member {
         let Member { core, clients, requests, forwarding, freshness, format, observer, .. } = self;
         let (started, has_caught_up) = (core.now(), freshness.has_caught_up());
         let (mut bytes, mut work, mut has_undone_pops) = (0, Duration::ZERO, false);
-        while core.is_behind() && bytes < APPLIED_BYTES_PER_TURN.get() && work < WORK_PER_TURN {
+        while core.is_behind()
+            && bytes < APPLIED_BYTES_PER_TURN.get()
+            && work < WORK_PER_TURN
+            && !core.must_wait_for_copy()
+        {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
             // `has_caught_up` means that the entry is new, and is not being replayed after a restart. A leader's
             // entries of its own term are always new, even in the turn of its first commit, before `freshness` is

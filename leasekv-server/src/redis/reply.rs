@@ -2,7 +2,7 @@
 
 use super::errors::Error;
 use super::number::integer;
-use super::request_limits::Guard;
+use super::request_limits::{Guard, LONG_ALLOCATION_BYTES};
 use crate::buffer;
 
 /// The approximate protocol overhead of a bulk string, in bytes.
@@ -274,6 +274,11 @@ impl<'a> Reply<'a> {
     /// Fails if the request has reached its time limit, or another limit before.
     pub(super) fn check_time(&self) -> Result<(), Error> {
         self.guard.as_ref().map_or(Ok(()), Guard::check_time)
+    }
+
+    /// Fails if the process lacks the memory for `bytes` that the command is about to allocate.
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Error> {
+        self.guard.as_ref().filter(|_| bytes >= LONG_ALLOCATION_BYTES).map_or(Ok(()), |guard| guard.check_room(bytes))
     }
 
     /// The length of the buffer, including what it contained before this encoder was created.

@@ -2,9 +2,15 @@
 //!
 //! Only the member that serves a request checks them, so they need not give the same result on all members. They never
 //! apply to the commands in a log entry.
+//!
+//! Memory has two limits. The *working memory* is a count of what the request holds, with a limit that follows from
+//! `--max-memory`. But the count misses some things, such as the old values that are kept to undo the request, and the
+//! process may have less memory left. So a request also stops when the [measured](ProcessMemory) size of the process
+//! nears its limit.
 
 use std::cell::Cell;
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +23,29 @@ const MAX_WORKING_BYTES: usize = 2_047 << 20;
 /// The maximum length of a reply, in bytes. Without a limit, one MGET could request the same large value a million
 /// times.
 pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
+
+/// What a request may take even if the process has no room, so that keys can still be read and deleted.
+const ALWAYS_ALLOWED_BYTES: usize = 8 << 20;
+/// From this size on, an allocation may be unable to reuse the memory of freed short values.
+pub(crate) const LONG_ALLOCATION_BYTES: usize = 64 << 10;
+
+/// Measures the memory of the process. The caller provides it, because this module has no I/O.
+pub(crate) trait ProcessMemory: fmt::Debug + Send + Sync {
+    /// The most bytes that the process may use.
+    fn limit(&self) -> usize;
+
+    /// The bytes that the process can still take, without a reserve. It is negative once the reserve is in use. The
+    /// figure is only precise enough to be compared with `wanted`. If it is lower and `may_release`, free memory is
+    /// returned to the system first.
+    fn room(&self, wanted: usize, may_release: bool) -> isize;
+
+    /// The most that short values may take without keeping long values of `key_bytes` out for good. `None` if the memory of
+    /// freed short values is of use to long ones.
+    fn room_for_short_values(&self, key_bytes: usize) -> Option<isize>;
+
+    /// Returns free memory to the system, so that the next figure does not count it.
+    fn release(&self);
+}
 
 /// A monotonic clock for measuring how long work takes. The caller provides it, because this module reads no clock.
 #[derive(Clone)]
@@ -64,6 +93,24 @@ impl Default for RequestLimits {
             outcome_bytes: 512 << 20,
             stopwatch: Stopwatch::default(),
         }
+    }
+}
+
+/// [`RequestLimits`], and what the server knows about its process.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Limits {
+    pub configured: RequestLimits,
+    /// `None` if the process is not measured.
+    pub process: Option<Arc<dyn ProcessMemory>>,
+    /// Whether the server has chosen `max_memory`, because `--max-memory` was not given.
+    pub has_default_max_memory: bool,
+}
+
+impl Deref for Limits {
+    type Target = RequestLimits;
+
+    fn deref(&self) -> &RequestLimits {
+        &self.configured
     }
 }
 
@@ -122,6 +169,8 @@ pub(super) enum Limit {
     /// The memory of the request while it runs: see [`RequestLimits::working_bytes`].
     WorkingMemory,
     ReplyMemory,
+    /// The memory that the process has left.
+    ProcessMemory,
     /// The length of any reply, [`MAX_REPLY_BYTES`].
     ReplyLength,
     /// The memory of all keys after the request.
@@ -144,6 +193,19 @@ impl RequestLimits {
     fn reply_bytes(&self) -> usize {
         self.working_bytes() / 2
     }
+}
+
+impl Limits {
+    /// Whether the process can take `bytes` more memory.
+    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+        self.process.as_ref().is_none_or(|process| is_within(bytes, process.room(bytes, true)))
+    }
+
+    /// Like [`has_room_for`](Self::has_room_for), but it counts free memory as used. Returning that takes time, so this is
+    /// for checks that can fail for long in a healthy server.
+    pub(super) fn has_surely_room_for(&self, bytes: usize) -> bool {
+        self.process.as_ref().is_none_or(|process| is_within(bytes, process.room(bytes, false)))
+    }
 
     /// The reply to a request that has reached `limit`.
     pub(super) fn error(&self, limit: Limit) -> Error {
@@ -159,6 +221,11 @@ impl RequestLimits {
             Limit::ReplyMemory => format!(
                 "OOM the request has reached the memory limit for one reply, {} bytes (derived from --max-memory)",
                 self.reply_bytes()
+            ),
+            Limit::ProcessMemory => format!(
+                "OOM the request needs more memory than the server has left of its limit of {} bytes (raise that limit, \
+                 or lower --max-memory)",
+                self.process.as_ref().map_or(0, |process| process.limit())
             ),
             Limit::ReplyLength => {
                 format!("ERR the request has reached the limit for one reply, {MAX_REPLY_BYTES} bytes")
@@ -180,22 +247,36 @@ impl RequestLimits {
     }
 }
 
+fn is_within(bytes: usize, room: isize) -> bool {
+    usize::try_from(room).is_ok_and(|room| bytes <= room)
+}
+
 /// Holds a running request to its limits. It travels with the request's [`Reply`](super::Reply), which every command
 /// gets. Once a limit is reached, all later checks fail, too.
 #[derive(Clone, Debug)]
 pub(super) struct Guard {
-    limits: Arc<RequestLimits>,
+    limits: Arc<Limits>,
     /// The stopwatch's reading at the first check of the time. Most requests never check it.
     started: Cell<Option<Duration>>,
     reached: Cell<Option<Limit>>,
+    /// The room of the process at the first check of it.
+    first_room: Cell<Option<isize>>,
+    /// The length of the reply at the last check of it, in whole MiB.
+    reply_mib: Cell<usize>,
 }
 
 impl Guard {
-    pub(super) fn new(limits: &Arc<RequestLimits>) -> Guard {
-        Guard { limits: Arc::clone(limits), started: Cell::new(None), reached: Cell::new(None) }
+    pub(super) fn new(limits: &Arc<Limits>) -> Guard {
+        Guard {
+            limits: Arc::clone(limits),
+            started: Cell::new(None),
+            reached: Cell::new(None),
+            first_room: Cell::new(None),
+            reply_mib: Cell::new(0),
+        }
     }
 
-    pub(super) fn limits(&self) -> &RequestLimits {
+    pub(super) fn limits(&self) -> &Limits {
         &self.limits
     }
 
@@ -218,17 +299,109 @@ impl Guard {
     }
 
     pub(super) fn check_reply(&self, bytes: usize) -> Result<(), Error> {
-        self.check(Limit::ReplyMemory, bytes > self.limits.reply_bytes())
+        self.check(Limit::ReplyMemory, bytes > self.limits.reply_bytes())?;
+        // A reply needs room for one copy: when its buffer grows, or when it is added to the outcome.
+        match self.reply_mib.replace(bytes >> 20) < bytes >> 20 {
+            true => self.check_room(bytes),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if the process has no room for `more_bytes`, unless the request has taken little so far.
+    pub(super) fn check_room(&self, more_bytes: usize) -> Result<(), Error> {
+        let is_reached = self.limits.process.as_ref().is_some_and(|process| {
+            let room = process.room(more_bytes.max(LONG_ALLOCATION_BYTES), true);
+            let first_room = self.first_room.get().unwrap_or(room);
+            self.first_room.set(Some(first_room));
+            !is_within(more_bytes, room) && more_bytes.saturating_add_signed(first_room - room) > ALWAYS_ALLOWED_BYTES
+        });
+        self.check(Limit::ProcessMemory, is_reached)
+    }
+
+    /// The most memory that a script may use, and the limit that decides this. It has `lua_bytes` now, and its request
+    /// holds `held_bytes` outside of Lua. The keys take `key_bytes`.
+    pub(super) fn script_allowance(&self, lua_bytes: usize, held_bytes: usize, key_bytes: usize) -> (usize, Limit) {
+        let working = (self.limits.working_bytes().saturating_sub(held_bytes), Limit::WorkingMemory);
+        let Some(process) = &self.limits.process else {
+            return working;
+        };
+        // Lua may exceed its allowance by half, with garbage or with the buffer for a new string.
+        let room = process.room((lua_bytes / 2).max(LONG_ALLOCATION_BYTES), true);
+        // The leader may later accept keys up to their limit, and this member must then have the room for them.
+        let max_key_bytes = self.limits.max_memory.unwrap_or(0).min(process.limit() / 2);
+        let room = room.min(process.room_for_short_values(max_key_bytes.saturating_sub(key_bytes)).unwrap_or(room));
+        let left = (lua_bytes.saturating_add_signed(room) / 3 * 2).max(ALWAYS_ALLOWED_BYTES);
+        if left < working.0 { (left, Limit::ProcessMemory) } else { working }
+    }
+
+    /// Call this after a script that had up to `lua_bytes`. The next script cannot tell beforehand how much room it wants,
+    /// and must not find this one's garbage in its way.
+    pub(super) fn release_after_script(&self, lua_bytes: usize) {
+        let is_large = || lua_bytes > ALWAYS_ALLOWED_BYTES && !self.limits.has_surely_room_for(8 * lua_bytes);
+        self.limits.process.iter().filter(|_| is_large()).for_each(|process| process.release());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+    use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering::Relaxed};
 
     use super::*;
 
     const MIB: usize = 1 << 20;
+
+    fn unmeasured(configured: RequestLimits) -> Arc<Limits> {
+        Arc::new(Limits { configured, ..Limits::default() })
+    }
+
+    /// A process with so many MiB of room.
+    impl ProcessMemory for AtomicIsize {
+        fn limit(&self) -> usize {
+            512 * MIB
+        }
+
+        fn room(&self, _: usize, _: bool) -> isize {
+            self.load(Relaxed) << 20
+        }
+
+        fn room_for_short_values(&self, _: usize) -> Option<isize> {
+            None
+        }
+
+        fn release(&self) {}
+    }
+
+    fn measured(room_mib: isize) -> (Guard, Arc<AtomicIsize>) {
+        let room = Arc::new(AtomicIsize::new(room_mib));
+        (Guard::new(&Arc::new(Limits { process: Some(Arc::clone(&room) as _), ..Limits::default() })), room)
+    }
+
+    #[test]
+    fn a_request_may_take_the_room_of_the_process_and_always_8_mib() {
+        for (first_mib, later_mib, most_bytes) in
+            [(100, 100, 100 * MIB), (100, 1, MIB), (0, 0, 8 * MIB), (-5, -12, MIB)]
+        {
+            let fits = |bytes| {
+                let (guard, room) = measured(first_mib);
+                guard.check_room(0).expect("it has taken nothing");
+                room.store(later_mib, Relaxed);
+                guard.check_room(bytes).is_ok()
+            };
+            assert_eq!([most_bytes, most_bytes + 1].map(fits), [true, false], "{first_mib}, {later_mib}");
+        }
+    }
+
+    #[test]
+    fn a_script_may_take_two_thirds_of_the_room_that_it_has_found() {
+        for (room_mib, lua_mib, allowed_mib, limit) in [
+            (300, 0, 200, Limit::ProcessMemory),
+            (180, 120, 200, Limit::ProcessMemory),
+            (-20, 1, 8, Limit::ProcessMemory),
+            (9_000, 0, 2_047, Limit::WorkingMemory),
+        ] {
+            assert_eq!(measured(room_mib).0.script_allowance(lua_mib * MIB, 0, 0), (allowed_mib * MIB, limit));
+        }
+    }
 
     #[test]
     fn working_memory_is_three_times_that_for_keys_within_bounds_and_a_reply_may_take_half() {
@@ -237,7 +410,7 @@ mod tests {
             [(Some(1), 96), (Some(32), 96), (Some(33), 99), (Some(682), 2_046), (Some(683), 2_047), (None, 2_047)]
         {
             let limits =
-                Arc::new(RequestLimits { max_memory: max_mib.map(|mib| mib * MIB), ..RequestLimits::default() });
+                unmeasured(RequestLimits { max_memory: max_mib.map(|mib| mib * MIB), ..RequestLimits::default() });
             assert_eq!(limits.working_bytes(), working_mib * MIB);
             let half = working_mib * MIB / 2;
             assert_eq!([half, half + 1].map(|bytes| Guard::new(&limits).check_reply(bytes).is_ok()), [true, false]);
@@ -249,7 +422,7 @@ mod tests {
         let now_ms = Arc::new(AtomicU64::new(0));
         let clock = Arc::clone(&now_ms);
         let stopwatch = Stopwatch::new(move || Duration::from_millis(clock.load(Relaxed)));
-        let guard = Guard::new(&Arc::new(RequestLimits { stopwatch, ..RequestLimits::default() }));
+        let guard = Guard::new(&unmeasured(RequestLimits { stopwatch, ..RequestLimits::default() }));
         for (ms, may_run) in [(7_000, true), (27_000, true), (27_001, false)] {
             now_ms.store(ms, Relaxed);
             assert_eq!(guard.check_time().is_ok(), may_run, "at {ms} ms");

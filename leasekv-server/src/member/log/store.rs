@@ -138,7 +138,7 @@ impl Store {
         self.has_surplus_log = self.compactor.compact_for_catch_up(consensus, through, limit, used_memory, max_bytes);
         // An outdated snapshot holds the old value of each key that has changed since.
         self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES.get();
-        if self.has_been_large && self.applied > consensus.snapshot_last().index {
+        if self.has_been_large && (self.applied > consensus.snapshot_last().index || self.keyspace.waits_for_copy()) {
             self.compactor.release_snapshot(consensus);
         }
         self.keyspace.free_some();
@@ -150,7 +150,7 @@ impl Store {
     /// Without that option, the limit grows with the size of the keys and values, which approximates the size of a
     /// snapshot.
     fn max_log_bytes(&self, log_bytes: usize) -> usize {
-        match self.keyspace.limits().max_memory {
+        match self.keyspace.given_max_memory() {
             Some(max_memory) => (max_memory / 3 * 2).saturating_add(log_bytes.saturating_mul(3)),
             None => self.keyspace.bytes().saturating_add(log_bytes.saturating_mul(16)),
         }

@@ -248,11 +248,14 @@ impl Proposer {
             }
         };
         let mut proposal = if has_direct { requests.next_proposal() } else { Proposal::default() };
-        let serves = || {
+        let has_write_to_try = || {
             let mut all = std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
-            agenda.may_run_pops && all.any(|writes| may_serve_pops(writes, &clients.blocked, core.keyspace()))
+            all.any(|writes| {
+                agenda.may_run_pops && may_serve_pops(writes, &clients.blocked, core.keyspace())
+                    || core.keyspace().may_take_too_many(writes)
+            })
         };
-        let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !serves() {
+        let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !has_write_to_try() {
             Requests::refuse_too_new_writes(&mut proposal, core.log_time.version());
             let start = if core.has_trials() { mark_requests(&mut proposal) } else { 0 };
             (proposal.logged, proposal.growth) = (start..proposal.writes.len(), proposal.growth + forwarded.growth);

@@ -47,6 +47,7 @@ impl Space {
             let growth = requests.proposed_growth() + load.growth;
             self.lacks_disk
                 || !self.disk_room(keyspace).is_ample_for(growth)
+                || !keyspace.has_room_to_grow(growth)
                 || keyspace.limits().max_memory.is_some_and(|max| keyspace.used_memory() + growth > max)
         };
         core.has_trials() && (load.is_expensive || load.growth > 0 && may_lack_space())

@@ -49,6 +49,7 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
     entries().all(|entry| Some(entry.term) == core.leadership.term() && entry.command().is_some())
         && batches().map(|batch| batch.requests.len()).sum::<usize>() <= MAX_REDONE_BYTES.get()
         && batches().all(is_plain)
+        && !core.keyspace().is_tight_beside_copy()
 }
 
 /// Runs the requests of `proposal` in a trial, and then those of the next `parcels` parcels in the inbox. Returns the

@@ -1,13 +1,17 @@
 //! The limits for keys, values and replies, and their errors.
 
+use super::storage::items::Items;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
-use crate::redis::request_limits::{Limit, MAX_REPLY_BYTES};
+use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, Limit, MAX_REPLY_BYTES};
 
 /// The maximum size in bytes of a key, a string value, a collection element or a stream entry.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024 * 1024;
 /// The maximum length in bytes of an idempotency token, which the command `ONCE` uses to run a write at most once.
 pub const MAX_TOKEN_BYTES: usize = 128;
+
+/// What changing one element of a shared collection copies, at most: its block, and the branches above it.
+pub(super) const BLOCK_BYTES: usize = 4 << 10;
 
 pub(super) const TOO_LONG: Error = Error::constant("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
@@ -43,6 +47,31 @@ pub(super) fn write_each<T>(
         write(value, reply);
         check_length(reply.approx_bytes() - start, reply)
     })
+}
+
+/// Adds `value` to `all`. Fails if the process lacks the memory to enlarge the vector.
+pub(super) fn push_checked<T>(all: &mut Vec<T>, value: T, reply: &Reply) -> CommandResult {
+    if all.len() == all.capacity() {
+        reply.check_room(2 * size_of_val(all.as_slice()))?;
+    }
+    all.push(value);
+    Ok(())
+}
+
+/// Collects values of which there may be one for each key or element. Fails if the process lacks the memory.
+pub(super) fn collect_checked<T>(values: impl IntoIterator<Item = T>, reply: &Reply) -> Result<Vec<T>, Error> {
+    let mut all = Vec::new();
+    values.into_iter().try_for_each(|value| push_checked(&mut all, value, reply))?;
+    Ok(all)
+}
+
+/// Fails if the process lacks the memory to remove `count` scattered elements of the collection at `key`. To be able to
+/// undo that, a trial copies each block of elements that changes.
+pub(super) fn check_removal(items: &Items, key: &[u8], count: usize, reply: &Reply) -> CommandResult {
+    match count.saturating_mul(BLOCK_BYTES) {
+        most if most < LONG_ALLOCATION_BYTES => Ok(()),
+        most => reply.check_room(items.at(&items.locate(key)).map_or(0, |item| most.min(item.size().footprint))),
+    }
 }
 
 /// Counts the work of a long command, and checks the request's time limit now and then.

@@ -7,7 +7,7 @@ use super::moment::Ticks;
 use super::observing::{CallRecorder, Flush};
 use super::reclaiming::Reclaiming;
 use crate::redis::channels::Channels;
-use crate::redis::request_limits::RequestLimits;
+use crate::redis::request_limits::Limits;
 use crate::redis::rng::Rng;
 use crate::redis::script::cache::ScriptCache;
 use crate::redis::statistics::Statistics;
@@ -18,7 +18,7 @@ use crate::rope::garbage::Garbage;
 #[derive(Debug, Default)]
 pub(super) struct Local {
     /// The limits for one request.
-    pub(super) limits: Arc<RequestLimits>,
+    pub(super) limits: Arc<Limits>,
     /// The scripts that this member has seen.
     pub(super) script_cache: Mutex<ScriptCache>,
     /// The subscribers.

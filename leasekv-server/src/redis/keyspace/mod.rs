@@ -9,6 +9,7 @@
 //! | `storage` | the replicated state, and its snapshots |
 //! | `local` | the state that is this member's own |
 //! | `moment` | the time and the random numbers of a single request |
+//! | `room` | decides whether the process has the memory for plain writes |
 //! | `reclaiming` | frees the keys of dropped copies, and defragments the heap |
 //! | `observing` | records changed keys and the calls of scripts, on request |
 //! | `commands` | what each command does to a database |
@@ -27,6 +28,7 @@ pub(crate) mod observing;
 #[cfg(test)]
 mod packing_tests;
 mod reclaiming;
+mod room;
 #[cfg(test)]
 mod size_tests;
 mod storage;
@@ -55,7 +57,7 @@ use storage::items::Items;
 
 use super::channels::Channels;
 use super::reply::Reply;
-use super::request_limits::RequestLimits;
+use super::request_limits::{ProcessMemory, RequestLimits};
 use super::script::cache::ScriptCache;
 use crate::rope::garbage::Garbage;
 
@@ -262,7 +264,19 @@ impl Keyspace {
 
     /// Sets the limits for reads and for the requests of trials.
     pub fn set_limits(&mut self, limits: RequestLimits) {
-        self.local.limits = Arc::new(limits);
+        Arc::make_mut(&mut self.local.limits).configured = limits;
+    }
+
+    /// Limits requests to the memory that `process` has left. `has_default_max_memory` says that the server has chosen the
+    /// limit for the keys, because `--max-memory` was not given.
+    pub(crate) fn set_process_memory(&mut self, process: Option<Arc<dyn ProcessMemory>>, has_default_max_memory: bool) {
+        let limits = Arc::make_mut(&mut self.local.limits);
+        (limits.process, limits.has_default_max_memory) = (process, has_default_max_memory);
+    }
+
+    /// The limit for the keys, if the operator has set it.
+    pub(crate) fn given_max_memory(&self) -> Option<usize> {
+        self.local.limits.max_memory.filter(|_| !self.local.limits.has_default_max_memory)
     }
 
     /// Whether some parts of an outcome have arrived, but not the last one.

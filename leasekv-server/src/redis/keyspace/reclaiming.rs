@@ -5,6 +5,7 @@
 //! and all others become empty.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use log::debug;
 
@@ -69,6 +70,8 @@ pub(super) struct Reclaiming {
     last_expected: f64,
     high_count: usize,
     next: Option<Cursor>,
+    /// The stopwatch's reading when an entry first had to wait for the present copies.
+    pub(super) awaited_since: Option<Duration>,
 }
 
 impl Reclaiming {
@@ -90,6 +93,11 @@ impl Reclaiming {
             (self.lowest_ratio, self.next) = (ratio, Some(Cursor::default()));
         }
         (self.last_expected, self.high_count) = (expected, 0);
+    }
+
+    /// Whether a copy of the keys is in use, or is not freed yet.
+    pub(super) fn has_copy(&self) -> bool {
+        Arc::weak_count(&self.returned) > 0 || !lock(&self.returned).is_empty()
     }
 
     /// Defragmenting waits while a copy shares the keys, because moving them would hold them twice.

@@ -27,6 +27,17 @@ pub(super) trait Account {
 
     /// Announces that the running function needs `bytes` outside of Lua, in total, until it returns.
     fn hold(&self, bytes: usize) -> std::result::Result<(), ScriptError>;
+
+    /// Announces one more element for a table that has `len` of them, and ends an earlier [`hold`](Self::hold). A full
+    /// table doubles, and Lua cannot refuse that while a library function runs.
+    fn grow_table(&self, len: usize, is_list: bool) -> std::result::Result<(), ScriptError> {
+        if len >= 1 << 16 && len.is_power_of_two() {
+            let slot_bytes = if is_list { 16 } else { 40 };
+            self.hold(2 * len * slot_bytes)?;
+            self.hold(0)?;
+        }
+        Ok(())
+    }
 }
 
 /// The state shared by all Rust functions that Lua code can call.

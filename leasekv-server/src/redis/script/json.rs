@@ -551,6 +551,7 @@ impl Reader<'_> {
         if let Token::Punctuation(b'}') = next.0 {
             return Ok(());
         }
+        let mut len = 0;
         loop {
             let Token::Text(key) = next.0 else {
                 return Err(DecodeError::unexpected("object key string", &next.0, next.1));
@@ -561,7 +562,9 @@ impl Reader<'_> {
             };
             let value = self.next();
             let value = self.value(value)?;
+            self.budget.grow_table(len, false)?;
             table.raw_set(self.lua.create_string(key)?, value)?;
+            len += 1;
             next = self.next();
             match next.0 {
                 Token::Punctuation(b'}') => return Ok(()),
@@ -580,6 +583,7 @@ impl Reader<'_> {
         }
         for index in 1.. {
             let value = self.value(next)?;
+            self.budget.grow_table(index - 1, true)?;
             table.raw_set(index, value)?;
             next = self.next();
             match next.0 {

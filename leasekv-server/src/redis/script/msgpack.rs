@@ -221,6 +221,7 @@ impl<'a> Reader<'a> {
             };
             let value = self.value(depth + 1)?;
             check_key(&key)?;
+            self.budget.grow_table(index as usize - 1, !is_map)?;
             table.raw_set(key, value)?;
         }
         Ok(Value::Table(table))

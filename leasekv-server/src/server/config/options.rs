@@ -69,7 +69,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("max-outcome", "BYTES", "The most that one script or transaction may write to the log; beyond it, the request fails and changes nothing [default: 512mb]"),
     option("refuse-flush", "", "Refuse FLUSHALL and FLUSHDB, also in transactions and scripts; set this on all members"),
     option("max-buffers", "BYTES", "The memory limit for all clients' unfinished requests, and separately for their unread replies [default: 268435456, or with --max-memory a sixth of the process's memory limit if that is less]"),
-    option("max-memory", "BYTES", "Refuse writes that need memory while the keys use more than this, such as 2gb [default: 0, no limit]"),
+    option("max-memory", "BYTES", "Refuse writes that need memory while the keys use more than this, such as 2gb; 0 for no limit [default: half of the process's memory limit, or of the machine's memory]"),
     option("disk-reserve", "BYTES", "Refuse writes that need space while the free disk space is less than this plus the next snapshot [default: 128mb, or an eighth of a smaller disk]"),
     option("keep-history", "TIME", "Keep old snapshots and log files for this long, such as 90m, 24h or 7d, for point-in-time recovery with --dump --until; 0 keeps none [default: 24h]"),
     option("max-history", "BYTES", "The size limit for the history (--keep-history), not counting its oldest snapshot and log; 0 keeps no old files. A full disk also shortens the history [default: 4gb, or four times the largest snapshot in it]"),
@@ -92,6 +92,10 @@ pub const SKIP_ENTRY: OptionSpec = option(
 pub struct GivenOptions(BTreeMap<&'static str, (String, String)>);
 
 impl GivenOptions {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// Parses a config file, and adds its options. Options that are already present, from the command line, take
     /// precedence.
     ///

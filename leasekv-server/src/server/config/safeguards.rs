@@ -11,6 +11,9 @@ use super::values::{read_bytes, read_duration, read_flag};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Safeguards {
     pub(crate) retention: Retention,
+    /// Whether `--max-memory` was given. The settings show `0` and a missing option alike, but only the latter gets a
+    /// default.
+    pub(crate) has_max_memory: bool,
     /// Whether `FLUSHALL` and `FLUSHDB` are refused.
     pub(crate) refuses_flush: bool,
     /// Whether the leader confirms every read with a majority, even while it holds a lease.
@@ -52,6 +55,7 @@ impl Safeguards {
         let time = time.unwrap_or(Retention::default().time);
         Ok(Safeguards {
             retention: Retention { time, max_bytes: max_bytes.map(|bytes| bytes as u64) },
+            has_max_memory: given.has("max-memory"),
             refuses_flush,
             has_quorum_reads,
             reloads_on_change: given.take("reload-on-change", "yes or no", read_flag)?.unwrap_or(false),

@@ -16,6 +16,7 @@ pub(super) struct FullMemory {
     /// The number of writes that were refused since the warning. Zero if no warning is active.
     refused: u64,
     last_refusal: Time,
+    has_warned_of_default: bool,
 }
 
 /// The start or the end of a period in which writes are refused.
@@ -30,6 +31,17 @@ impl FullMemory {
     pub(super) fn tick(&mut self, now: Time, shared: &Shared) {
         let used = shared.keyspace().used_memory();
         let is_full = is_full(used, shared.settings.max_memory);
+        // Keys from the log or from the leader can exceed the default at once. The operator has never chosen this limit,
+        // and should hear of it before a write is refused.
+        let keyspace = shared.keyspace();
+        if is_full && keyspace.given_max_memory().is_none() && !std::mem::replace(&mut self.has_warned_of_default, true)
+        {
+            warn!(
+                "the keys take {used} bytes, and without --max-memory they may take half of the memory limit, {} bytes. \
+                 Writes that add data get OOM while this member leads: set --max-memory higher, or to 0 for no limit",
+                shared.settings.max_memory.unwrap_or_default()
+            );
+        }
         match self.advance(now, shared.statistics().refused_for_memory.take(), is_full) {
             Some(Change::Began) => warn!(
                 "refusing writes (OOM) that would exceed the leader's --max-memory; the keys take {used} bytes. Delete \

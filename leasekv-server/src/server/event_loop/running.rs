@@ -12,6 +12,8 @@ use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{PASSWORD_VARIABLE, Settings};
 use crate::server::config::users::UsersFile;
+use crate::server::process::machine::MemoryLimits;
+use crate::server::process::memory::Gauge;
 use crate::server::process::node::Node;
 use crate::server::process::signals::Requested;
 use crate::server::process::system::{Events, Signals};
@@ -104,15 +106,15 @@ fn start(
         return Ok(None);
     }
     settings.max_clients = machine::raise_file_limit(settings.max_clients);
-    let memory_limit = machine::memory_limit();
-    if let Some(bytes) = memory_limit {
-        settings.fit_buffers_into(bytes);
-        if settings.max_memory.is_none() {
-            warn!(
-                "this process will be terminated if it needs more than {bytes} bytes of memory: set --max-memory \
-                 to refuse writes before that happens"
-            );
-        }
+    let memory_limits = MemoryLimits::read();
+    let (gauge, given_max_memory) = (Gauge::new(memory_limits), settings.max_memory);
+    memory_limits.least().inspect(|bytes| settings.fit_buffers_into(*bytes));
+    // The default does not lower `--max-buffers`, so it is set afterwards.
+    let default_max_memory =
+        memory_limits.default_max_memory(1).filter(|_| !safeguards.has_max_memory && given_max_memory.is_none());
+    if let Some(bytes) = default_max_memory {
+        settings.max_memory = Some(bytes);
+        info!("the keys may take {} MiB, which is half of the memory limit (--max-memory)", bytes >> 20);
     }
     let tls = waiting::read_tls(&settings, early)?;
     if early.wants_stop() {
@@ -135,16 +137,21 @@ fn start(
     // Refuse to start with a certificate that the other members would certainly reject.
     let check =
         |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::transient);
-    let node = Node::start_with(&settings, safeguards, check, move || {
+    let mut node = Node::start_with(&settings, safeguards, check, move || {
         if let Err(error) = disk_waker.wake() {
             warn!("cannot wake the event loop: {error}");
         }
     })?;
     let has_peers =
         !node.member.members().peers().is_empty() || !settings.join.is_empty() || settings.members.len() > 1;
-    if has_peers && let Some((limit, max_memory)) = memory_limit.zip(settings.max_memory) {
-        machine::low_limit_warning(limit, max_memory).inspect(|warning| warn!("{warning}"));
+    if has_peers && let Some(limit) = memory_limits.least() {
+        let warning = match given_max_memory {
+            Some(max_memory) => machine::low_limit_warning(limit, max_memory),
+            None => default_max_memory.map(|_| machine::default_max_memory_warning(limit)),
+        };
+        warning.inspect(|warning| warn!("{warning}"));
     }
+    node.member.set_process_memory(gauge.map(|gauge| Arc::new(gauge) as _), default_max_memory.is_some());
     // If this server joined in an earlier run but has received nothing from the leader, it may have joined with a wrong
     // address. So it sends its current address to the cluster.
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {

@@ -53,9 +53,12 @@ pub(crate) fn total_bytes() -> Option<u64> {
     read_size("/proc/meminfo", "MemTotal:")
 }
 
-/// Reads a line such as `VmRSS: 1234 kB` from a file in `/proc`, and returns the size in bytes.
 fn read_size(path: &str, name: &str) -> Option<u64> {
-    let status = read_status(path)?;
+    size_in(&read_status(path)?, name)
+}
+
+/// Finds a line such as `VmRSS: 1234 kB` in the text of a file in `/proc`, and returns the size in bytes.
+pub(super) fn size_in(status: &str, name: &str) -> Option<u64> {
     let size = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)

@@ -40,14 +40,45 @@ pub fn unix_time() -> Duration {
     super::system::unix_time()
 }
 
-/// The memory that this process may use, in bytes: the lowest of its resource limits and its cgroup limits. `None` if
-/// there is no limit.
+/// The memory that this process may use, in bytes: the least of the machine's memory, its cgroup limits and its resource
+/// limits. `None` if none of these is known.
 pub fn memory_limit() -> Option<usize> {
-    let own = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let of_groups = limit_files(&groups).map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
-    // If there is no limit, cgroup v1 reports a huge number.
-    usize::try_from(of_groups.chain(own).flatten().min().filter(|bytes| *bytes < 1 << 60)?).ok()
+    MemoryLimits::read().least()
+}
+
+/// The limits on the memory of this process, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryLimits {
+    /// The least of the machine's memory and the limits of the cgroups. Child processes share it.
+    pub resident: Option<usize>,
+    /// `ulimit -d`, which each child process has to itself.
+    pub data: Option<usize>,
+    /// `ulimit -v`, likewise.
+    pub address_space: Option<usize>,
+}
+
+impl MemoryLimits {
+    pub(crate) fn read() -> MemoryLimits {
+        // If there is no limit, cgroup v1 reports a huge number.
+        let bytes = |limit: Option<u64>| usize::try_from(limit.filter(|bytes| *bytes < 1 << 60)?).ok();
+        let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let of_groups = limit_files(&groups).filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok());
+        MemoryLimits {
+            resident: bytes(of_groups.chain(total_bytes()).min()),
+            data: bytes(getrlimit(Resource::Data).current),
+            address_space: bytes(getrlimit(Resource::As).current),
+        }
+    }
+
+    pub(crate) fn least(self) -> Option<usize> {
+        [self.resident, self.data, self.address_space].into_iter().flatten().min()
+    }
+
+    /// The default of `--max-memory` for each of `servers` processes under these limits: half of what each may use.
+    pub(crate) fn default_max_memory(self, servers: usize) -> Option<usize> {
+        let share = MemoryLimits { resident: self.resident.map(|bytes| bytes / servers), ..self };
+        share.least().map(|bytes| bytes / 2)
+    }
 }
 
 /// The paths of the files that hold the memory limits of a process's cgroups and their ancestors, for cgroup v2 and v1.
@@ -79,6 +110,17 @@ pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<Strin
             advised.div_ceil(1 << 20)
         )
     })
+}
+
+/// Like [`low_limit_warning`], for a member without `--max-memory`. The default is always higher than the manual recommends.
+pub(crate) fn default_max_memory_warning(limit: usize) -> String {
+    let advised_mib = (limit >> 20).saturating_sub(100) * 2 / 7;
+    format!(
+        "the memory limit of {} MiB is below 3.5 times the default of --max-memory plus 100 MiB, so with many keys this member \
+         may be killed when it sends or receives a snapshot: set --max-memory to {}mb or less",
+        limit >> 20,
+        advised_mib.max(1)
+    )
 }
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
@@ -146,5 +188,12 @@ mod tests {
         assert_eq!(low_limit_warning(996 << 20, 256 << 20), None);
         assert!(low_limit_warning((996 << 20) - 1, 256 << 20).is_some_and(|it| it.contains("to 996 MiB")));
         assert!(low_limit_warning(1 << 30, usize::MAX).is_some());
+        assert!(default_max_memory_warning(996 << 20).contains("set --max-memory to 256mb"));
+    }
+
+    #[test]
+    fn servers_share_the_machine_and_the_cgroup_but_not_a_ulimit() {
+        let limits = MemoryLimits { resident: Some(6_000), data: Some(3_000), address_space: None };
+        assert_eq!([1, 2, 3].map(|servers| limits.default_max_memory(servers)), [1_500, 1_500, 1_000].map(Some));
     }
 }

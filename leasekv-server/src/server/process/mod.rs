@@ -13,6 +13,7 @@
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
 //! | [`clock`] | the member's clock, which counts suspended time |
 //! | [`machine`] | resource limits, CPU times and thread priorities |
+//! | `memory` | measures how much memory the process has left |
 //! | [`logging`] | writes the log without blocking |
 //! | [`service`] | reports the result of startup to systemd |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
@@ -49,6 +50,7 @@ pub mod links;
 pub mod liveness;
 pub mod logging;
 pub mod machine;
+pub(crate) mod memory;
 mod messages;
 #[cfg(feature = "mistakes")]
 mod mistakes;

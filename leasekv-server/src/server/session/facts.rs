@@ -105,7 +105,7 @@ impl Facts for Shared {
 
     #[inline]
     fn max_buffer_bytes(&self) -> usize {
-        self.settings.max_buffer_bytes
+        super::admission::reply_budget(self)
     }
 
     #[inline]

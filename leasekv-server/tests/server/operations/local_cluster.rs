@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::memory_of_the_process::info_number;
 use crate::addresses::free_addresses;
 use crate::child;
 use crate::client::{Client, Value};
@@ -34,6 +35,8 @@ fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     let address = ([127, 0, 0, 1], port + leader).into();
     let mut client = Client::connect(address).expect("it listens");
     assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
+    let [for_keys, of_machine] = ["maxmemory", "total_system_memory"].map(|name| info_number(&mut client, name));
+    assert!((1..=of_machine / 6).contains(&for_keys), "three servers share half of the machine: {for_keys}");
 
     let ports =
         url.strip_prefix("URL: redis://127.0.0.1:").expect("a plain URL").split(|it: char| !it.is_ascii_digit());

@@ -5,6 +5,7 @@ mod local_cluster;
 mod logging;
 mod maintenance_under_load;
 mod memory_and_disk_limits;
+mod memory_of_the_process;
 mod memory_release;
 pub(crate) mod monitoring;
 pub(crate) mod probes_and_signals;

@@ -122,15 +122,6 @@ fn only_a_start_that_may_still_succeed_asks_for_another_attempt() {
 }
 
 #[test]
-fn a_limit_on_the_process_asks_for_one_on_the_keys() {
-    let mut cluster = Cluster::start(1, &[]);
-    cluster.kill(0);
-    cluster.set_shell_prelude("ulimit -d 1048576;");
-    cluster.restart(0);
-    cluster.await_log(0, "bytes of memory: set --max-memory");
-}
-
-#[test]
 fn only_a_member_with_peers_warns_of_a_memory_limit_below_the_manuals_figure_and_it_runs() {
     for (members, limit_mib, warnings) in [(2, 1_891, 1), (2, 1_892, 0), (1, 1_891, 0)] {
         let mut cluster = Cluster::start(members, &["--max-memory", "512mb"]);

@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use super::arguments::{at_least, integer, is, next_value, zero_as_unlimited};
 use super::ranges::Selection;
-use super::sets;
+use super::{sets, sorted_sets};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::CommandResult;
+use crate::redis::keyspace::limits::{CommandResult, push_checked};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
@@ -151,7 +151,7 @@ impl<'a> SetOperation<'a> {
     ///
     /// # Errors
     /// If the request reaches its time limit. A short request can name the same large set many times.
-    fn visit<'s>(&'s mut self, reply: &Reply, mut take: impl FnMut(Name<'s>, f64)) -> CommandResult {
+    fn visit<'s>(&'s mut self, reply: &Reply, mut take: impl FnMut(Name<'s>, f64) -> CommandResult) -> CommandResult {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);
         }
@@ -174,7 +174,7 @@ impl<'a> SetOperation<'a> {
                 _ => scores.try_fold(score, |all, next| Some((self.aggregate)(all, next?))),
             };
             if let Some(score) = score {
-                take(name, score);
+                take(name, score)?;
                 taken += 1;
                 if taken == self.limit {
                     break;
@@ -186,7 +186,10 @@ impl<'a> SetOperation<'a> {
 
     fn count(mut self, reply: &Reply) -> Result<usize, Error> {
         let mut count = 0;
-        self.visit(reply, |_, _| count += 1)?;
+        self.visit(reply, |_, _| {
+            count += 1;
+            Ok(())
+        })?;
         Ok(count)
     }
 
@@ -204,24 +207,30 @@ impl<'a> SetOperation<'a> {
         };
         let (mut all, mut merged_len) = (Vec::new(), MIN_MERGED_LEN);
         self.visit(reply, |name, score| {
-            all.push((name, score));
+            push_checked(&mut all, (name, score), reply)?;
             if is_union && all.len() > 2 * merged_len {
+                reply.check_room(size_of_val(all.as_slice()) / 2)?;
                 merge(&mut all);
                 merged_len = merged_len.max(all.len());
             }
+            Ok(())
         })?;
         if is_union {
+            reply.check_room(size_of_val(all.as_slice()) / 2)?;
             merge(&mut all);
         }
         Ok(all)
     }
 
     fn set(mut self, reply: &Reply) -> Result<Set, Error> {
-        Ok(Set::from_sorted(self.members(reply)?.into_iter().map(|(name, _)| name)))
+        let all = self.members(reply)?;
+        reply.check_room(all.iter().map(|(name, _)| sets::member_bytes(name.bytes)).sum())?;
+        Ok(Set::from_sorted(all.into_iter().map(|(name, _)| name)))
     }
 
     fn sorted_set(mut self, reply: &Reply) -> Result<SortedSet, Error> {
         let mut all = self.members(reply)?;
+        reply.check_room(all.iter().map(|(name, _)| sorted_sets::building_bytes(name.bytes)).sum())?;
         // Adding zero turns -0 into 0.
         all.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.bytes.cmp(b.0.bytes)));
         Ok(SortedSet::from_ranked(all.into_iter().map(|(name, score)| (name.bytes, score))))

@@ -6,7 +6,7 @@ use super::arguments::{
     zero_as_unlimited,
 };
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, write_each};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, check_removal, collect_checked, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Elements, List};
@@ -238,8 +238,11 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> C
 pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let count = integer(args[2])?;
     let most = zero_as_unlimited(count.unsigned_abs() as usize);
-    let mut found: Vec<usize> =
-        matches(items, &*items.collection_or_empty(args[1])?, args[3], count < 0, usize::MAX).take(most).collect();
+    let mut found = collect_checked(
+        matches(items, &*items.collection_or_empty(args[1])?, args[3], count < 0, usize::MAX).take(most),
+        reply,
+    )?;
+    check_removal(items, args[1], found.len(), reply)?;
     found.sort_unstable();
     reply.count(items.edit(args[1], "lrem", |list: &mut List| {
         for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
@@ -268,7 +271,7 @@ pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandR
     let list = items.collection_or_empty(args[1])?;
     let found =
         matches(items, &list, args[2], rank < 0, zero_as_unlimited(most)).skip(rank.unsigned_abs() as usize - 1);
-    let found: Vec<usize> = found.take(count.map_or(1, zero_as_unlimited)).collect();
+    let found = collect_checked(found.take(count.map_or(1, zero_as_unlimited)), reply)?;
     match count {
         Some(_) => reply.array(found.len()),
         None if found.is_empty() => reply.null(),

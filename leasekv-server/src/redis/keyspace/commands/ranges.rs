@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::arguments::{first_or_last, integer, next_value, positions, require};
 use super::{Order, sorted_sets};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{CommandResult, write_each};
+use crate::redis::keyspace::limits::{CommandResult, check_removal, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
@@ -108,6 +108,7 @@ pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply, by: By) ->
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
 pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply, by: By) -> CommandResult {
     let ranks = ranks(items, by, [args[1], args[2], args[3]])?;
+    check_removal(items, args[1], ranks.len(), reply)?;
     let event = match by {
         By::Rank => "zremrangebyrank",
         By::Score => "zremrangebyscore",
@@ -201,6 +202,9 @@ pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: For
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let ranks = Selection::parse(items, Form::Storing, &args[2..])?.ranks;
     let source = items.collection_or_empty::<SortedSet>(args[2])?;
+    if reply.guard.is_some() {
+        reply.check_room(source.range(ranks.clone()).map(|member| sorted_sets::building_bytes(member.name)).sum())?;
+    }
     let members = source.range(ranks).inspect(|member| items.note_visit(member.name));
     let result = SortedSet::from_ranked(members.map(|member| (member.name, member.score())));
     reply.count(items.store(args[1], "zrangestore", result));

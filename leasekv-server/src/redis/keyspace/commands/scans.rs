@@ -3,7 +3,7 @@
 use super::arguments::next_value;
 use crate::redis::errors::Error;
 use crate::redis::glob::try_match;
-use crate::redis::keyspace::limits::{CommandResult, Work, write_each};
+use crate::redis::keyspace::limits::{CommandResult, Work, push_checked, write_each};
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
@@ -43,7 +43,7 @@ pub(super) fn matching<T>(
     let mut spend = |bytes: usize| work.spend(bytes, reply);
     for value in all {
         if try_match(pattern, name(&value), &mut spend)? {
-            found.push(value);
+            push_checked(&mut found, value, reply)?;
         }
     }
     Ok(found)

@@ -3,7 +3,7 @@
 use super::arguments::count;
 use super::tables::{self, TableBacked};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{CommandResult, write_each};
+use crate::redis::keyspace::limits::{CommandResult, check_removal, push_checked, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
@@ -75,20 +75,32 @@ pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Com
     Ok(())
 }
 
+/// The approximate memory of a member in a set.
+pub(super) fn member_bytes(name: &[u8]) -> usize {
+    name.len() + 16
+}
+
 pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     if args.len() > 3 {
         return Err(Error::SYNTAX);
     }
     let count = args.get(2).copied().map(count).transpose()?;
     let set = items.collection_or_empty::<Set>(args[1])?;
-    let drawn = tables::sample(items, &*set, count.unwrap_or(1), |end| items.random(end));
-    let drawn: Vec<Text> = drawn.map(|it| Text::new(it.name)).collect();
+    tables::check_sample(&*set, count.unwrap_or(1), reply)?;
+    let (mut drawn, mut bytes) = (Vec::new(), 0);
+    for member in tables::sample(items, &*set, count.unwrap_or(1), |end| items.random(end)) {
+        push_checked(&mut drawn, Text::new(member.name), reply)?;
+        bytes += member_bytes(member.name);
+        // The reply will take as much as these copies.
+        reply.check_room(bytes)?;
+    }
     match count {
         Some(_) => reply.set(drawn.len()),
         None if drawn.is_empty() => reply.null(),
         None => {}
     }
     write_each(&drawn, reply, |name, reply| reply.bulk(name))?;
+    check_removal(items, args[1], drawn.len(), reply)?;
     remove(items, args[1], "spop", drawn.iter().map(|name| &**name))?;
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::arguments::{MpopArgs, count, first_or_last, is, require, timeout};
 use super::tables::{MAX_COMPACT_BYTES, TableBacked};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{CommandResult, write_each};
+use crate::redis::keyspace::limits::{CommandResult, check_removal, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::{float, with_float_text};
 use crate::redis::reply::Reply;
@@ -153,6 +153,7 @@ fn pop_members(
     begin: impl Fn(&mut Reply, usize),
     before: fn(&mut Reply),
 ) -> CommandResult {
+    check_removal(items, key, count, reply)?;
     items.edit(key, if is_max { "zpopmax" } else { "zpopmin" }, |set: &mut SortedSet| {
         let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
@@ -164,6 +165,12 @@ fn pop_members(
         Ok(ranks.len())
     })?;
     Ok(())
+}
+
+/// The approximate memory for each member while a sorted set is built. The member is stored by rank and by name, and is
+/// sorted in between.
+pub(super) fn building_bytes(name: &[u8]) -> usize {
+    name.len() + name.len().min(1 << 10) + 128
 }
 
 /// ZPOPMIN and ZPOPMAX.

@@ -6,7 +6,9 @@ use std::cmp::Ordering;
 use super::arguments::{integer, is, next_value};
 use super::tables::TableBacked;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{CommandResult, Work, check_reply};
+use crate::redis::keyspace::limits::{
+    CommandResult, MAX_VALUE_BYTES, Work, check_reply, collect_checked, push_checked,
+};
 use crate::redis::keyspace::storage::item::Value;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
@@ -140,7 +142,7 @@ impl<'a> Options<'a> {
                 if by.is_none() && (self.destination.is_some() || reply.is_for_script) {
                     (by, is_alphabetic) = (Some(Pattern::Element), true);
                 }
-                Box::new(set.members().map(|it| it.name).collect::<Vec<_>>().into_iter())
+                Box::new(collect_checked(set.members().map(|it| it.name), reply)?.into_iter())
             }
             Some(_) => return Err(Error::WRONG_TYPE),
         };
@@ -152,10 +154,11 @@ impl<'a> Options<'a> {
                 Box::new(self.sort(ranked, reply)?.into_iter().map(|it| it.element))
             }
         };
-        Ok(ordered.skip(self.offset).take(self.count).collect())
+        collect_checked(ordered.skip(self.offset).take(self.count), reply)
     }
 
     fn sort<'i>(&self, all: Vec<Ranked<'i>>, reply: &Reply) -> Result<Vec<Ranked<'i>>, Error> {
+        reply.check_room(size_of_val(all.as_slice()))?;
         let mut work = Work::default();
         try_sort(all, |a, b| {
             work.spend(VISIT_BYTES + a.text.map_or(0, <[u8]>::len), reply)?;
@@ -194,16 +197,17 @@ fn rank<'i>(
     is_alphabetic: bool,
     reply: &Reply,
 ) -> Result<Vec<Ranked<'i>>, Error> {
-    let mut work = Work::default();
-    let ranked = elements.map(|element| {
+    let (mut ranked, mut work) = (Vec::new(), Work::default());
+    for element in elements {
         let weight = by.look_up(items, element);
         work.spend(by.cost(element) + weight.map_or(0, <[u8]>::len), reply)?;
-        Ok(match is_alphabetic {
+        let element = match is_alphabetic {
             true => Ranked { element, number: 0.0, text: weight },
             false => Ranked { element, number: number(weight.unwrap_or_default())?, text: Some(element) },
-        })
-    });
-    ranked.collect()
+        };
+        push_checked(&mut ranked, element, reply)?;
+    }
+    Ok(ranked)
 }
 
 /// Parses a weight. As in Redis, an empty one is 0, and spaces may come first.
@@ -285,7 +289,8 @@ pub(crate) fn store(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Com
         list.push(value.unwrap_or_default());
         // The trial will count the list three times, so it is of no use to go on beyond a third.
         let (guard, bytes) = (reply.guard.as_ref(), list.bytes() + list.len() * ELEMENT_BYTES);
-        guard.map_or(Ok(()), |it| it.check(Limit::WorkingMemory, 3 * bytes > it.limits().working_bytes()))
+        guard.map_or(Ok(()), |it| it.check(Limit::WorkingMemory, 3 * bytes > it.limits().working_bytes()))?;
+        reply.check_room(bytes.min(MAX_VALUE_BYTES))
     })?;
     reply.count(items.store(destination, "sortstore", list));
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::arguments::{is, require, signed};
 use super::scans::{Extra, Scan, matching, parse_cursor};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{CommandResult, write_each};
+use crate::redis::keyspace::limits::{CommandResult, collect_checked, write_each};
 use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
@@ -139,6 +139,12 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     })
 }
 
+/// Fails if the process lacks the memory to draw a [`sample`] of `count` members.
+pub(super) fn check_sample<T: TableBacked>(all: &T, count: usize, reply: &Reply) -> CommandResult {
+    // Each draw has a slot in a vector that doubles, and an entry in a map.
+    reply.check_room(if count < all.len() { count * (3 * size_of::<Slot>() + 32) } else { 0 })
+}
+
 /// Up to `count` different random members. `random` returns a number below its argument.
 pub(super) fn sample<'a, T: TableBacked>(
     items: &Items,
@@ -194,13 +200,19 @@ pub(crate) fn random<T: TableBacked>(
     let all = items.collection_or_empty::<T>(args[1])?;
     let len = all.living_len(items.clock.ms);
     let found = match count >= 0 || len == 0 {
-        true => sample(items, &*all, count.unsigned_abs() as usize, random).collect(),
+        true => {
+            check_sample(&*all, count.unsigned_abs() as usize, reply)?;
+            collect_checked(sample(items, &*all, count.unsigned_abs() as usize, random), reply)?
+        }
         false if count.unsigned_abs() > MAX_REPEATED => {
             return Err(Error::new(format!(
                 "ERR value is out of range, a negative count can be down to -{MAX_REPEATED}"
             )));
         }
-        false => living_at(items, &*all, (count..0).map(|_| random(len))),
+        false => {
+            reply.check_room(count.unsigned_abs() as usize * 2 * size_of::<Slot>())?;
+            living_at(items, &*all, (count..0).map(|_| random(len)))
+        }
     };
     match with_values {
         true => reply.pairs(found.len()),

@@ -75,6 +75,10 @@ struct Run<'h> {
     guard: Option<Guard>,
     /// The error of the last command. It is not counted yet, because it may become the script's reply.
     error: Option<Vec<u8>>,
+    /// The limit that has decided the last allowance.
+    memory_limit: Limit,
+    /// The most memory that the script has had in Lua.
+    peak_bytes: usize,
 }
 
 impl Runner for Run<'_> {
@@ -128,10 +132,13 @@ impl Runner for Run<'_> {
         self.host.requester().and_then(|it| it.rights.as_ref()).is_none_or(|rights| rights.check(spec, args).is_ok())
     }
 
-    fn allowance(&mut self, _: usize) -> Option<usize> {
+    fn allowance(&mut self, lua_bytes: usize) -> Option<usize> {
         let guard = self.guard.as_ref()?;
         guard.check_time().ok()?;
-        Some((guard.limits().working_bytes()).saturating_sub(self.host.held_bytes()))
+        let (bytes, limit) =
+            guard.script_allowance(lua_bytes, self.host.held_bytes(), self.host.keyspace().used_memory());
+        (self.memory_limit, self.peak_bytes) = (limit, self.peak_bytes.max(lua_bytes));
+        Some(bytes)
     }
 
     fn log_version(&self) -> u32 {
@@ -184,15 +191,17 @@ pub(super) fn run_lua<T>(
 ) -> Result<T, Error> {
     let guard = reply.guard.take();
     let guard = Some(guard.unwrap_or_else(|| Guard::new(&host.keyspace().local.limits)));
-    let (mut run, start) = (Run { host, database, guard, error: None }, reply.position());
+    let mut run = Run { host, database, guard, error: None, memory_limit: Limit::WorkingMemory, peak_bytes: 0 };
+    let start = reply.position();
     let result = work(&mut run, reply);
     if let Some(text) = run.error.filter(|_| result.is_ok() && !reply.since(start).starts_with(b"-")) {
         run.host.keyspace().local.statistics.note_error(&text);
     }
     let guard = run.guard.expect("every command hands the guard back");
+    guard.release_after_script(run.peak_bytes);
     let is_out_of_memory = matches!(result, Err(Failure::OutOfMemory));
-    let checked = (guard.check(Limit::WorkingMemory, is_out_of_memory))
-        .and_then(|()| guard.check_reply(reply.position() - start));
+    let checked =
+        (guard.check(run.memory_limit, is_out_of_memory)).and_then(|()| guard.check_reply(reply.position() - start));
     reply.guard = Some(guard);
     checked?;
     result.map_err(|failure| match failure {

@@ -30,6 +30,7 @@ use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::expiry::FarExpiry;
 use crate::redis::keyspace::commands::streams::entries::ExactTrim;
 use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES};
+use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
 use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::known_scripts::Origin;
 use crate::redis::keyspace::storage::tokens;
@@ -262,13 +263,15 @@ impl Trial<'_> {
             return self.keyspace.read_as(self.requester(), spec, args, self.keyspace.time_ms(), reply);
         }
         // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
-        let may_fill_disk = || {
+        let may_fill_disk_or_process = || {
             let room = self.disk_room_after(self.outcome.len(), self.keyspace.bytes());
-            let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
-            !room.is_ample_for(bytes + super::padding_bytes(spec, args))
+            let bytes = args.iter().map(|arg| arg.len() + 1).sum::<usize>() + super::padding_bytes(spec, args);
+            !room.is_ample_for(bytes)
+                || !self.keyspace.has_room_to_grow(bytes)
+                || self.keyspace.write_may_take_too_many(spec, args)
         };
         let may_lack_space = (is_full || self.lacks_disk) && spec.may_add(args) || is_full && spec.may_name_key(args);
-        if !(is_expensive || may_lack_space || may_fill_disk()) {
+        if !(is_expensive || may_lack_space || may_fill_disk_or_process()) {
             return self.run(spec, args, reply);
         }
         self.usage = Usage {
@@ -394,6 +397,12 @@ impl Trial<'_> {
         // Check before the command as well, because its arguments may be far too large.
         let length = args.iter().map(|arg| arg.len()).sum();
         self.check_memory(length, reply)?;
+        let padding = super::padding_bytes(spec, args);
+        if let Some(guard) = &reply.guard {
+            // Any request may take a little, but what a write adds would stay.
+            let lacks_room = !self.keyspace.has_room_for(COPIES_OF_A_WRITE * length + padding);
+            guard.check(Limit::ProcessMemory, lacks_room && spec.may_add(args))?;
+        }
         let (freed, before) = (self.keyspace.replicated.databases.shrinks(), self.keyspace.key_bytes());
         // A plain write gives the same result whether or not it shares a trial with others.
         if let Some(exact) =
@@ -407,7 +416,7 @@ impl Trial<'_> {
         } else {
             self.log(spec, args, reply);
         }
-        let payload = length + super::padding_bytes(spec, args);
+        let payload = length + padding;
         self.usage.structure_bytes += self.keyspace.key_bytes().saturating_sub(before + payload);
         self.usage.has_added |= reply.guard.is_some() && spec.may_add(args);
         self.usage.has_freed |= self.keyspace.replicated.databases.shrinks() != freed;
@@ -422,7 +431,9 @@ impl Trial<'_> {
         let logged = self.outcome.len() - self.usage.outcome_before + more_bytes;
         guard.check(Limit::Outcome, logged > guard.limits().outcome_bytes)?;
         let is_over = self.held_bytes() + more_bytes > guard.limits().working_bytes();
-        guard.check(Limit::WorkingMemory, is_over)
+        guard.check(Limit::WorkingMemory, is_over)?;
+        // The messages are copied when the outcome is applied.
+        guard.check_room(more_bytes + self.usage.published_bytes)
     }
 
     /// Runs a write, and adds it to the outcome.

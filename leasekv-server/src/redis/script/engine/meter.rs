@@ -252,8 +252,7 @@ impl Meter {
     fn poll(&self) {
         let shared = &self.shared;
         if shared.stop.get() == RUNNING {
-            let bytes = self.live.get() + self.held.get();
-            shared.stop.set(match self.with_runner(|runner| runner.allowance(bytes)) {
+            shared.stop.set(match self.with_runner(|runner| runner.allowance(self.added())) {
                 None => RUNNING,
                 Some(None) => STOPPED,
                 Some(Some(allowed)) if self.fits(allowed) => RUNNING,
@@ -263,12 +262,17 @@ impl Meter {
         shared.fuel.set(if shared.stop.get() == RUNNING { FUEL } else { -1 });
     }
 
+    /// What the script has added to the state, garbage included. Call this only during [`MeteredLua::watch`].
+    fn added(&self) -> usize {
+        // SAFETY: `watch` borrows the state, so it is valid.
+        unsafe { meter_used(self.state.get()) }.saturating_sub(self.base.get())
+    }
+
     /// Whether the script's live data are within `allowed`. They may exceed it by an eighth unnoticed, so that a script
     /// near its limit does not spend all of its time collecting.
     fn fits(&self, allowed: usize) -> bool {
         let (base, live, held) = (self.base.get(), self.live.get(), self.held.get());
-        // SAFETY: There is a runner, so the state is valid.
-        let added = || unsafe { meter_used(self.state.get()) }.saturating_sub(base);
+        let added = || self.added();
         // Lua builds a string in a buffer before it copies it, and cannot collect meanwhile.
         let ceiling = allowed.saturating_add(allowed / 2 + base + (1 << 20));
         self.shared.ceiling.set(ceiling);

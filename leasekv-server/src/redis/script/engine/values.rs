@@ -119,6 +119,7 @@ pub(super) fn push_reply(stack: &mut Stack<'_>, bytes: &mut &[u8], host: &Host) 
                 let has_no_nil = host.protocol.get() == Protocol::Resp2;
                 push_list(stack, if has_no_nil { len.try_into().unwrap_or(0) } else { 0 });
                 for index in 1..=len {
+                    stack.meter().grow_table(index as usize - 1, true)?;
                     stack.push_number(index as f64);
                     push_reply(stack, bytes, host)?;
                     stack.set()?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{check_long_names, edit_consumer, find_group, id, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::arguments::{integer, integer_or, is, next_value, require, zero_as_unlimited};
-use crate::redis::keyspace::limits::{CommandResult, check_length};
+use crate::redis::keyspace::limits::{CommandResult, check_length, collect_checked};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
@@ -203,6 +203,9 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     })
 }
 
+/// The approximate memory of a pending entry, with its place in the indexes.
+const PENDING_MEMORY_BYTES: usize = 320;
+
 /// Replies with entries that the consumer group has not read yet, and marks them as pending unless NOACK was given.
 fn deliver_new(
     stream: &mut Stream,
@@ -214,7 +217,9 @@ fn deliver_new(
 ) -> CommandResult {
     let entries = stream.after(group.last_id).take(reading.count);
     write_all(entries.clone(), reply, write_entry)?;
-    for id in entries.map(|entry| entry.id).collect::<Vec<_>>() {
+    let ids = collect_checked(entries.map(|entry| entry.id), reply)?;
+    reply.check_room(if reading.needs_acknowledgement { ids.len() * PENDING_MEMORY_BYTES } else { 0 })?;
+    for id in ids {
         check_long_names(stream, &delivery.group, &delivery.consumer, reply)?;
         let counted = group.read.filter(|_| match is_exact {
             true => stream.is_whole_from(group.last_id),
@@ -233,7 +238,7 @@ fn deliver_new(
 /// Redelivers up to `count` of the consumer's pending entries, starting after `delivery.id`.
 fn deliver_again(stream: &mut Stream, delivery: &Pending, count: usize, reply: &mut Reply) -> CommandResult {
     let owned = stream.consumer_pending(&delivery.group, &delivery.consumer, delivery.id..=EntryId::MAX);
-    let owned: Vec<Pending> = owned.filter(|it| it.id > delivery.id).take(count).cloned().collect();
+    let owned = collect_checked(owned.filter(|it| it.id > delivery.id).take(count).cloned(), reply)?;
     write_all(owned.into_iter(), reply, |old, reply| match stream.entry(old.id) {
         // `write_all` then fails, too.
         _ if check_long_names(stream, &old.group, &old.consumer, reply).is_err() => {}

@@ -1,0 +1,104 @@
+//! Decides whether the process has the memory for plain writes.
+//!
+//! All members apply a logged write without limits. So in doubt, the leader must find out in a [trial](super::trial)
+//! whether it survives the write.
+
+use std::time::Duration;
+
+use super::execution::savepoint::any_write;
+use super::limits::BLOCK_BYTES;
+use super::padding_bytes;
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::request_limits::MAX_REPLY_BYTES;
+use crate::redis::table::Spec;
+
+/// A write is in memory several times until it is applied: as a request, in the log, and on its way to the disk and the
+/// peers.
+pub(super) const COPIES_OF_A_WRITE: usize = 3;
+
+/// The size of the keys from which entries wait for a copy.
+const MIN_AWAITED_BYTES: usize = 32 << 20;
+/// How long entries wait for one copy of the keys. A backup can take hours if its client reads slowly.
+const MAX_WAIT_FOR_COPY: Duration = Duration::from_secs(20);
+
+/// Whether a write may select any number of elements, so that its reply or its temporary data can be larger than the keys.
+fn may_take_many(spec: &Spec, args: &[&[u8]]) -> bool {
+    let (spec, args) = spec.inner(split_prefix(args).1);
+    match spec.name {
+        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => args.len() > 2,
+        "lmpop" | "blmpop" | "zmpop" | "bzmpop" | "lrem" | "xreadgroup" | "xclaim" | "xautoclaim" => true,
+        _ => false,
+    }
+}
+
+impl Keyspace {
+    /// Whether the process can take `bytes` more memory.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        self.local.limits.has_room_for(bytes)
+    }
+
+    /// Whether the process has the memory for writes that add up to `bytes` to the keys.
+    pub(crate) fn has_room_to_grow(&self, bytes: usize) -> bool {
+        self.has_room_for(bytes.saturating_mul(COPIES_OF_A_WRITE))
+    }
+
+    /// Whether any of an entry's `writes` may take more elements than the process has the memory for.
+    pub(crate) fn may_take_too_many(&self, writes: &[u8]) -> bool {
+        self.clock().log_version().has_trials() && !self.has_room_to_take_all() && any_write(writes, may_take_many)
+    }
+
+    /// Like [`may_take_too_many`](Self::may_take_too_many), for one write.
+    pub(super) fn write_may_take_too_many(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        may_take_many(spec, args) && !self.has_room_to_take_all()
+    }
+
+    /// Whether an entry must wait until the copies of the keys are freed, because the process lacks the memory to apply it
+    /// beside them. `needed_bytes` estimates that memory, and is called only if the keys may not fit twice.
+    pub(crate) fn must_wait_for_copy(&mut self, needed_bytes: impl FnOnce(&Keyspace) -> usize) -> bool {
+        if !self.local.reclaiming.has_copy() {
+            self.local.reclaiming.awaited_since = None;
+            return false;
+        }
+        if !self.is_tight_beside_copy() || self.has_room_for(needed_bytes(self)) {
+            return false;
+        }
+        let now = self.local.limits.stopwatch.read();
+        now.saturating_sub(*self.local.reclaiming.awaited_since.get_or_insert(now)) < MAX_WAIT_FOR_COPY
+    }
+
+    /// Whether a copy shares the keys, and the process may be unable to hold them twice.
+    pub(crate) fn is_tight_beside_copy(&self) -> bool {
+        // A small copy is not worth waiting for, and may be kept for long.
+        let keys = self.key_footprint();
+        keys >= MIN_AWAITED_BYTES && self.local.reclaiming.has_copy() && !self.local.limits.has_surely_room_for(keys)
+    }
+
+    /// Whether an entry has [waited](Self::must_wait_for_copy) for the present copies.
+    pub(crate) fn waits_for_copy(&self) -> bool {
+        self.local.reclaiming.awaited_since.is_some()
+    }
+
+    /// Estimates the memory that `writes` take if a copy shares all keys: their new data, and what they must copy.
+    pub(crate) fn unshared_bytes(&self, writes: &[u8]) -> usize {
+        let mut bytes = writes.len();
+        any_write(writes, |spec, prefixed| {
+            let (database, args) = split_prefix(prefixed);
+            let items = self.replicated.databases.get(database);
+            let changed = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
+            let copied = changed.map(|item| match item.collection() {
+                Some(_) if !spec.is_costly(args) => item.size().footprint.min(args.len() * BLOCK_BYTES),
+                _ => item.size().footprint,
+            });
+            bytes += copied.sum::<usize>().max(padding_bytes(spec, args));
+            false
+        });
+        bytes
+    }
+
+    /// A reply is copied when its buffer grows. The nominal size of the keys covers the overhead of each element.
+    fn has_room_to_take_all(&self) -> bool {
+        let keys = self.key_bytes();
+        self.local.limits.has_surely_room_for(keys.saturating_add(2 * keys.min(MAX_REPLY_BYTES)))
+    }
+}

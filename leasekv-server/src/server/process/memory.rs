@@ -1,0 +1,150 @@
+//! Measures how much memory the process has left, so that a request can get `OOM` before the system kills the process.
+//!
+//! There are two kinds of limits. A cgroup and the machine limit the *resident* memory. `ulimit -d` and `ulimit -v`
+//! limit the *mapped* memory, which includes pages that the allocator keeps for short values after they were freed. A
+//! short value can reuse those pages, and a long one needs a new mapping. So only long allocations are compared with the
+//! mapped size.
+//!
+//! A measurement reads a file in `/proc`, which is too slow for each command. It is reused for as long as the process
+//! cannot have used up the room that it showed, and for at least a millisecond.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::kernel::{read_status, size_in};
+use super::machine::MemoryLimits;
+use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, ProcessMemory};
+
+/// An upper bound on how fast a process can take memory.
+const BYTES_PER_MICROSECOND: u128 = 16 << 10;
+const MEASURING_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The part of a limit that no request may use. It is for what is not checked beforehand: one more value, the buffers for
+/// the disk and the peers, and the kernel's share.
+fn reserve(limit: usize) -> usize {
+    (16 << 20) + limit / 16
+}
+
+/// The sizes of the process, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sizes {
+    resident: usize,
+    /// What `ulimit -d` counts.
+    data: usize,
+    /// What `ulimit -v` counts.
+    address_space: usize,
+}
+
+impl Sizes {
+    fn read() -> Option<Sizes> {
+        let status = read_status("/proc/self/status")?;
+        let size = |name| usize::try_from(size_in(&status, name)?).ok();
+        Some(Sizes { resident: size("VmRSS:")?, data: size("VmData:")?, address_space: size("VmSize:")? })
+    }
+
+    /// The bytes that are left for an allocation of `wanted` bytes. `at_start` are the sizes without keys.
+    fn room(self, wanted: usize, limits: MemoryLimits, at_start: Sizes) -> isize {
+        let mapped = |now: usize, at_start_bytes: usize| match wanted >= LONG_ALLOCATION_BYTES {
+            true => now,
+            false => now.min(self.resident + at_start_bytes.saturating_sub(at_start.resident)),
+        };
+        let uses = [
+            (limits.resident, self.resident),
+            (limits.data, mapped(self.data, at_start.data)),
+            (limits.address_space, mapped(self.address_space, at_start.address_space)),
+        ];
+        let left = |limit: usize, used: usize| limit.cast_signed() - reserve(limit).cast_signed() - used.cast_signed();
+        uses.into_iter().filter_map(|(limit, used)| Some(left(limit?, used))).min().unwrap_or(isize::MAX / 2)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Measurement {
+    sizes: Sizes,
+    at: Instant,
+    /// Whether free memory was returned to the system just before.
+    follows_release: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Gauge {
+    limits: MemoryLimits,
+    at_start: Sizes,
+    last: Mutex<Measurement>,
+}
+
+impl Gauge {
+    /// Create it before the keys are loaded. Returns `None` if the system does not tell the process's size.
+    pub(crate) fn new(limits: MemoryLimits) -> Option<Gauge> {
+        let sizes = Sizes::read()?;
+        let last = Mutex::new(Measurement { sizes, at: Instant::now(), follows_release: false });
+        Some(Gauge { limits, at_start: sizes, last })
+    }
+}
+
+impl Measurement {
+    fn repeat(&mut self, releases: bool) {
+        if releases {
+            mimalloc::collect(true);
+        }
+        // Reading fails if the process has no file descriptor left.
+        *self =
+            Measurement { sizes: Sizes::read().unwrap_or(self.sizes), at: Instant::now(), follows_release: releases };
+    }
+}
+
+impl ProcessMemory for Gauge {
+    fn limit(&self) -> usize {
+        self.limits.least().unwrap_or(usize::MAX)
+    }
+
+    fn room(&self, wanted: usize, may_release: bool) -> isize {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = |it: &Measurement| it.sizes.room(wanted, self.limits, self.at_start);
+        let spare = |it: &Measurement| usize::try_from(room(it)).ok()?.checked_sub(wanted);
+        let age = last.at.elapsed();
+        let may_be_used_up = spare(&last).is_none_or(|bytes| age.as_micros() * BYTES_PER_MICROSECOND > bytes as u128);
+        if age >= MEASURING_INTERVAL && may_be_used_up {
+            last.repeat(false);
+        }
+        // Freed memory stays resident for up to two seconds. It must not cause a refusal.
+        if may_release && spare(&last).is_none() && !last.follows_release {
+            last.repeat(true);
+        }
+        room(&last)
+    }
+
+    fn room_for_short_values(&self, key_bytes: usize) -> Option<isize> {
+        let mapped = MemoryLimits { resident: None, ..self.limits };
+        mapped.least()?;
+        let sizes = self.last.lock().unwrap_or_else(PoisonError::into_inner).sizes;
+        Some(sizes.room(0, mapped, self.at_start).saturating_sub_unsigned(key_bytes))
+    }
+
+    fn release(&self) {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).repeat(true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+    const AT_START: Sizes = Sizes { resident: 10 * MIB, data: 20 * MIB, address_space: 50 * MIB };
+
+    #[test]
+    fn the_room_is_the_least_that_any_limit_leaves_after_its_reserve() {
+        let sizes = Sizes { resident: 100 * MIB, data: 300 * MIB, address_space: 400 * MIB };
+        let (none, limit) = (MemoryLimits { resident: None, data: None, address_space: None }, Some(512 * MIB));
+        for (limits, for_long_mib, for_short_mib) in [
+            (MemoryLimits { resident: limit, ..none }, 364, 364),
+            (MemoryLimits { resident: limit, data: limit, ..none }, 164, 354),
+            (MemoryLimits { resident: limit, data: limit, address_space: limit }, 64, 324),
+            (MemoryLimits { resident: Some(64 * MIB), data: limit, ..none }, -56, -56),
+        ] {
+            let rooms = [64 << 10, (64 << 10) - 1].map(|wanted| sizes.room(wanted, limits, AT_START) >> 20);
+            assert_eq!(rooms, [for_long_mib, for_short_mib], "{limits:?}");
+        }
+    }
+}
