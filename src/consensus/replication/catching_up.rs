@@ -125,12 +125,15 @@ impl CatchUps {
         let new = CatchUp { snapshot, began_at: now, snapshot_bytes: 0, appended_bytes: 0, behind_at: now };
         let catch_up = self.followers.entry(id).or_insert(new);
         if catch_up.snapshot != snapshot {
-            let growth = catch_up.growth(now, Duration::from_millis(1)) / 1e6;
-            warn!(
-                "member {id} needs another snapshot, because it has not caught up after the last one. The log grows by \
-                 {growth:.2} MB/s, so that member's link, disk and CPU need a bandwidth of {:.2} MB/s",
-                3.0 * growth
-            );
+            // A follower that has not stored the last snapshot has restarted, which says nothing about its bandwidth.
+            if progress.matched >= catch_up.snapshot.index {
+                let growth = catch_up.growth(now, Duration::from_millis(1)) / 1e6;
+                warn!(
+                    "member {id} needs another snapshot, because it has not caught up after the last one. The log grows \
+                     by {growth:.2} MB/s, so that member's link, disk and CPU need a bandwidth of {:.2} MB/s",
+                    3.0 * growth
+                );
+            }
             *catch_up = new;
         }
         catch_up.snapshot_bytes = transfer.sent_bytes;

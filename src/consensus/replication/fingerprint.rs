@@ -51,6 +51,7 @@ impl Progress {
             contact,
             // The model checker's replicas have no reliable links.
             window: _,
+            lost_windows: _,
             backed_off_at: _,
         } = self;
         (matched, next, sent_through, sent_commit, has_backlog).hash(hasher);

@@ -10,6 +10,9 @@ use crate::consensus::options::Limits;
 use crate::consensus::time::Time;
 use crate::consensus::types::{Index, LogId};
 
+/// See [`Progress::keeps_losing_entries`].
+const MAX_LOST_WINDOWS: u32 = 3;
+
 /// How a leader sends entries to a follower.
 #[derive(Clone, Debug)]
 pub(crate) enum State {
@@ -45,6 +48,8 @@ pub(crate) struct Progress {
     pub contact: Contact,
     /// The unacknowledged appends. Always empty unless the links are reliable.
     pub window: Window,
+    /// How often the follower has lost a full window since `matched` last advanced.
+    pub lost_windows: u32,
     /// When `next` was last moved back. On a reliable link, refusals of earlier appends are no news.
     pub backed_off_at: Time,
 }
@@ -61,6 +66,7 @@ impl Progress {
             has_backlog: false,
             contact,
             window: Window::default(),
+            lost_windows: 0,
             backed_off_at: Time::ZERO,
         }
     }
@@ -94,6 +100,13 @@ impl Progress {
     /// response is no reason to wait, because a follower with a slow disk stores later entries with its next sync.
     pub(crate) fn takes_entries(&self, limits: &Limits) -> bool {
         self.is_replicating() && self.window.has_room(limits)
+    }
+
+    /// Whether the follower needs a snapshot, although the leader has the entries that it lacks. A follower whose disk
+    /// is too small for a window of entries exits, and gets the same window after each restart. It would never see
+    /// the later entries, which may have deleted enough for a snapshot to fit.
+    pub(crate) fn keeps_losing_entries(&self) -> bool {
+        self.lost_windows >= MAX_LOST_WINDOWS
     }
 
     /// Makes the next message, which is due at once, ask the follower what it has.
@@ -174,7 +187,9 @@ impl Progress {
 
     /// Records that the follower has acknowledged all entries up to `index`. `last` is the leader's last index.
     pub(crate) fn note_matched(&mut self, index: Index, last: Index) {
-        self.matched = self.matched.max(index);
+        if index > self.matched {
+            (self.matched, self.lost_windows) = (index, 0);
+        }
         self.window.note_matched(index);
         let transfer = self.transfer();
         if transfer.is_none_or(|transfer| transfer.last().index <= index) {
@@ -186,7 +201,7 @@ impl Progress {
 
     /// Handles a refused append: moves `next` back to where the two logs may match (Raft §5.3). The refusal is ignored
     /// if it is stale, or if a snapshot is being sent.
-    pub(crate) fn back_off<C>(&mut self, now: Time, previous: Index, hint: LogId, log: &Log<C>) {
+    pub(crate) fn back_off<C>(&mut self, now: Time, previous: Index, hint: LogId, log: &Log<C>, limits: &Limits) {
         let is_outdated = previous <= self.matched || previous > log.last_index();
         if is_outdated || self.transfer().is_some() {
             return;
@@ -201,6 +216,7 @@ impl Progress {
             .find(|ours| ours.term <= hint.term)
             .map_or(self.matched, |ours| ours.index);
         self.next = fits.next();
+        self.lost_windows = self.lost_windows.saturating_add(u32::from(!self.window.has_room(limits)));
         self.window = Window::default();
         self.backed_off_at = now;
         self.state = State::Probe { is_refused: true };

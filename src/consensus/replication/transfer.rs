@@ -33,6 +33,15 @@ pub(crate) struct SnapshotTransfer {
     pub(super) sent_bytes: usize,
 }
 
+/// What a follower's response says about the parts that it was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Received {
+    /// It has some of them, or they may still arrive.
+    Possibly,
+    /// It has none, and none is in flight. Only a reliable link can show that.
+    LostAll,
+}
+
 impl SnapshotTransfer {
     /// A transfer that has not sent anything yet.
     pub(super) fn new(snapshot: Snapshot, pipeline: Option<Pipeline>) -> SnapshotTransfer {
@@ -124,12 +133,12 @@ impl SnapshotTransfer {
     ///
     /// A response to the latest message may move the transfer backwards, because the follower may have restarted.
     /// Responses to older messages may only move it forwards, unless they show that a part in the pipeline is lost.
-    pub(crate) fn on_response(&mut self, response: SnapshotResponse) {
+    pub(crate) fn on_response(&mut self, response: SnapshotResponse) -> Received {
         // A `SnapshotResponse` always reports an incomplete snapshot, because a follower confirms a complete one with
         // an `AppendResponse`. `max(1)` allows a report of 0 items for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.item_count().max(1);
         if response.last != self.snapshot.last || !is_possible {
-            return;
+            return Received::Possibly;
         }
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_lost = self.pipeline.as_mut().is_some_and(|pipeline| pipeline.note_response(&response));
@@ -137,6 +146,7 @@ impl SnapshotTransfer {
             self.confirmed_items = response.have;
             self.continue_if_room();
         }
+        if is_lost && response.have == 0 { Received::LostAll } else { Received::Possibly }
     }
 }
 
@@ -199,7 +209,7 @@ mod tests {
                         have = if part.start == have { part.end } else { have };
                         SnapshotResponse { last, have, sent_at: part.sent_at }
                     })),
-                    30..40 => responses.pop_front().into_iter().for_each(|it| transfer.on_response(it)),
+                    30..40 => responses.pop_front().into_iter().for_each(|it| _ = transfer.on_response(it)),
                     fault => {
                         sent_since_fault = 0;
                         match fault {

@@ -11,6 +11,7 @@ mod failover;
 mod held;
 mod intervals;
 mod latency;
+mod lost_transfers;
 mod metrics;
 mod readiness;
 mod reads;
