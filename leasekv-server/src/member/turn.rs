@@ -173,6 +173,7 @@ impl Member {
             // The followers apply the same entries after the leader, and may be slower. Postpone the commit timeouts.
             core.progress.note(core.now() + 2 * work);
         }
+        core.apply_time += work;
         // As the leader, this member had run blocked pops in a trial, but another leader's entry has replaced the
         // outcome. So those pops are blocked again. Route the direct ones again, because their clients must be
         // redirected to the new leader.

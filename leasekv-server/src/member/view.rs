@@ -133,6 +133,16 @@ impl Member {
         }
     }
 
+    /// Whether writes that add data are refused, because no majority of the members has enough disk space.
+    pub(crate) fn lacks_disk_space(&self) -> bool {
+        self.space.lacks_disk
+    }
+
+    /// The time spent applying entries since the start.
+    pub(crate) fn apply_time(&self) -> Duration {
+        self.core.apply_time
+    }
+
     /// The number of direct and forwarded requests that wait for an entry to be applied, or for a round.
     pub(super) fn waiting_for_log(&self) -> usize {
         self.requests.waiting_for_log() + self.forwarding.origin.len() + self.clients.served.len()

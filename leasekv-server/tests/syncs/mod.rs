@@ -12,7 +12,7 @@ use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 use crate::harness::operator::run_with_status;
 use crate::needs::{Need, trials};
-use trace::{Change, SPARE, Trace};
+use trace::{Change, NOTE, Trace};
 
 /// Gives a reply that does not wait for its sync the time to overtake it.
 const SLOW_SYNCS: &str = "fsync,fdatasync:delay_enter=20ms";
@@ -112,7 +112,7 @@ fn a_single_server_syncs_at_its_starts_and_in_a_recovery() {
     assert_eq!(disk.count(Change::Removed, &data, "snapshot-"), 2);
 }
 
-/// A reserve that no disk has makes the disk low. The server then holds space, and releases it to each snapshot.
+/// A reserve that no disk has makes the disk low. The server then keeps a note for its next start.
 fn snapshots_are_synced_on_a_low_disk_and_at_the_start_after_a_full_one() {
     const LOW: &[&str] = &["--disk-reserve", "1000000gb"];
     let (mut cluster, trace) = traced(1, SLOW_SYNCS);
@@ -123,7 +123,7 @@ fn snapshots_are_synced_on_a_low_disk_and_at_the_start_after_a_full_one() {
     cluster.kill(0);
 
     cluster.restart_with(0, LOW);
-    wait_until("space is held", || fs::metadata(data.join(SPARE)).ok().filter(|file| file.len() > 1 << 20));
+    wait_until("the note is written", || fs::metadata(data.join(NOTE)).ok().filter(|file| file.len() > 0));
     wait_until("a snapshot is stored", || {
         cluster.submit_with_retries(&["PUBLISH", "channel", &megabyte]);
         (snapshots() > 0).then_some(())
@@ -134,13 +134,13 @@ fn snapshots_are_synced_on_a_low_disk_and_at_the_start_after_a_full_one() {
     cluster.kill(0);
 
     // A server that finds no block for the file leaves it empty.
-    fs::write(data.join(SPARE), "").expect("a file");
+    fs::write(data.join(NOTE), "").expect("a file");
     let before = snapshots();
     cluster.restart(0);
     assert!(cluster.log(0).contains("because the disk was full") && snapshots() > before);
     assert_eq!(cluster.submit_with_retries(&["GETRANGE", "key", "0", "3"]), Value::bulk("kept"));
     write(&cluster, &trace, "after the start", 0);
-    wait_until("the space is returned", || (!data.join(SPARE).exists()).then_some(()));
+    wait_until("the note is removed", || (!data.join(NOTE).exists()).then_some(()));
 }
 
 fn last_index(cluster: &Cluster) -> u64 {

@@ -15,7 +15,7 @@ const CALLS: &str =
     "/^(open|mkdir|link|unlink|rename|p?write|ftruncate|copy_file_range|fsync|fdatasync|sync_file_range)";
 
 /// The file that holds space while the disk is low.
-pub(super) const SPARE: &str = "snapshot-000000000000.tmp";
+pub(super) const NOTE: &str = "snapshot-000000000000.tmp";
 
 pub(super) struct Trace {
     file: NamedTempFile,
@@ -100,10 +100,10 @@ impl Disk {
         paths.find(|path| path.strip_prefix(directory).is_ok_and(is_finished))
     }
 
-    /// Whether a start needs this path. It does not need the history, the lock, the spare file, or the server's output.
+    /// Whether a start needs this path. It does not need the history, the lock, the note, or the server's output.
     fn is_data(&self, path: &Path) -> bool {
         let is_data =
-            |rest: &Path| !["history", "lock", SPARE, ".log"].iter().any(|it| rest.to_string_lossy().contains(it));
+            |rest: &Path| !["history", "lock", NOTE, ".log"].iter().any(|it| rest.to_string_lossy().contains(it));
         path.strip_prefix(&self.root).is_ok_and(is_data)
     }
 

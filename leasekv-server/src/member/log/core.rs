@@ -3,6 +3,8 @@
 //! In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
 //! and undoes them. An entry is *in flight* from its creation until it is applied.
 
+use std::time::Duration;
+
 use super::batch::Batch;
 use super::log_time::LogTime;
 use super::observer::ApplyObserver;
@@ -45,6 +47,8 @@ pub(crate) struct Core {
     pub log_time: LogTime,
     /// When the log last made progress. Commit timeouts count from then.
     pub progress: Progress,
+    /// The time spent applying entries since the start.
+    pub apply_time: Duration,
     /// The term of the last [`hurry_election`](Self::hurry_election).
     pub hurried_in: Term,
     pub options: Options,
@@ -75,6 +79,7 @@ impl Core {
             store,
             log_time,
             progress,
+            apply_time: Duration::ZERO,
             hurried_in: Term(0),
             options,
             disk: DiskState::Works,

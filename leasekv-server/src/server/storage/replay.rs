@@ -14,6 +14,7 @@ pub mod skipping;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::identity::Identity;
 use crate::member::{ApplyObserver, Batch, Recovered, run_without_replies};
@@ -30,6 +31,8 @@ pub(crate) struct Replay<'m> {
     /// The entries whose requests are dropped.
     skipped: BTreeSet<Index>,
     marker: Option<&'m mut Marker>,
+    /// When the first entry was applied, after the snapshot was loaded; `None` until then.
+    pub(super) began_at: Option<Instant>,
 }
 
 impl<'m> Replay<'m> {
@@ -45,7 +48,7 @@ impl<'m> Replay<'m> {
             owner: plain.owner,
             members: plain.members,
             log_bytes: plain.log_bytes,
-            store: Replay { keyspace: plain.store, skipped: skipped.clone(), marker: Some(marker) },
+            store: Replay { keyspace: plain.store, skipped: skipped.clone(), marker: Some(marker), began_at: None },
         }
     }
 
@@ -60,7 +63,12 @@ impl Restorable for Replay<'_> {
     }
 
     fn empty(&self) -> Self {
-        Replay { keyspace: Restorable::empty(&self.keyspace), skipped: self.skipped.clone(), marker: None }
+        Replay {
+            keyspace: Restorable::empty(&self.keyspace),
+            skipped: self.skipped.clone(),
+            marker: None,
+            began_at: None,
+        }
     }
 
     fn load_part(&mut self, items: &[u8]) -> Result<(), String> {
@@ -82,6 +90,7 @@ impl Recoverable<Batch> for Replay<'_> {
     }
 
     fn apply_entry(&mut self, index: Index, batch: &Batch) {
+        self.began_at.get_or_insert_with(Instant::now);
         if self.skipped.contains(&index) {
             return self.apply(&skipping::without_requests(batch));
         }

@@ -8,4 +8,5 @@ mod links;
 mod long_commands;
 mod member_verify;
 mod skip_entry;
+mod slow_commands;
 mod slow_disks;

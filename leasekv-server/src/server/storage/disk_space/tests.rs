@@ -3,6 +3,7 @@ use std::fs;
 use super::*;
 use crate::server::config::safeguards::Retention;
 use crate::server::storage::guarded::GuardedFiles;
+use crate::server::storage::note::NOTE;
 use crate::server::storage::pruning::Space;
 use crate::server::storage::watcher::FileSizes;
 use leasekv::disk::{Batch, Directory, DirectoryOwner, Settings, SnapshotMeta, ValidLog};
@@ -24,7 +25,7 @@ impl DiskSpace {
 
     /// Applies the rules for ext4 and XFS.
     pub(in crate::server::storage) fn protected(self) -> DiskSpace {
-        DiskSpace { has_spare_support: true, ..self }
+        DiskSpace { is_protected: true, ..self }
     }
 
     /// A disk whose measurements come from [`record`](Self::record).
@@ -222,22 +223,22 @@ fn protected_with(headroom: u64) -> DiskSpace {
 }
 
 #[test]
-fn the_log_may_take_only_the_headroom_that_the_disk_had_before_it_was_filled() {
+fn the_log_may_take_only_half_of_the_headroom_that_the_disk_had_before_it_was_filled() {
     let mut space = protected_with(300 * MIB);
-    let allowances = [(500, 0, 800), (400, 100, 800), (700, 100, 800), (600, 284, 800), (600, 284, 750)].map(
+    let allowances = [(500, 0, 800), (400, 100, 800), (700, 100, 800), (600, 134, 800), (600, 134, 750)].map(
         |(free_mib, log_mib, key_mib)| {
             space.turn(0, free_mib * MIB, log_mib * MIB, key_mib << 20);
             space.log_allowance() / MIB
         },
     );
-    assert_eq!(allowances, [284, 184, 184, 0, 50], "only a deletion raises it, and no partial removal");
-    space.turn(0, (800 + 300 - 284) * MIB, 284 * MIB, KEY_BYTES);
-    assert!(space.fits_snapshot(KEY_BYTES), "the other files are gone");
+    assert_eq!(allowances, [134, 34, 34, 0, 50], "only a deletion raises it, and no partial removal");
+    space.turn(0, (800 + 300 - 134 - 150) * MIB, 134 * MIB, KEY_BYTES);
+    assert!(space.fits_snapshot(KEY_BYTES), "150 MiB of the other files stay");
 }
 
 #[test]
 fn files_that_leave_room_for_a_snapshot_may_stay() {
-    for (headroom_mib, allowance_mib) in [(2_000, 1_984), (200, 184), (96, 80), (4, 80)] {
+    for (headroom_mib, allowance_mib) in [(2_000, 984), (200, 84), (96, 80), (4, 80)] {
         let mut space = protected_with(1_000 * MIB);
         space.turn(0, (800 + headroom_mib) * MIB, 0, KEY_BYTES);
         space.turn(0, 100 * MIB, 0, KEY_BYTES);
@@ -246,26 +247,60 @@ fn files_that_leave_room_for_a_snapshot_may_stay() {
 }
 
 #[test]
-fn a_start_on_a_filled_disk_keeps_the_noted_bound_and_has_none_if_the_disk_is_too_small() {
-    for (disk_mib, noted_mib, allowance) in
-        [(2_000, None, 80 * MIB), (2_000, Some(1_617), MIB), (1_664, Some(1_617), MIB), (1_663, Some(1_617), u64::MAX)]
-    {
+fn a_start_on_a_filled_disk_keeps_the_noted_bound_unless_the_disk_is_too_small() {
+    for (disk_mib, noted_mib, is_needed, allowance) in [
+        (2_000, None, true, 80 * MIB),
+        (2_000, Some(1_617), true, MIB),
+        (1_664, Some(1_617), true, MIB),
+        (1_664, Some(1_617), false, MIB),
+        (1_663, Some(1_617), true, u64::MAX),
+        // This disk can hold 767 MiB of keys.
+        (1_662, Some(1_617), false, 34 * MIB),
+    ] {
         let mut space = DiskSpace::unwatched(disk_mib * MIB, Some(128 * MIB)).protected();
         space.recoverable_bytes = noted_mib.map(|mib: u64| mib * MIB);
+        space.is_needed = is_needed;
         // The keys look small until the log is replayed.
         space.record(500 * MIB, 0, 800 * MIB);
         space.update(0);
         space.advance(at(0), false);
-        assert_eq!(space.spare_action, SpareAction::Keep);
+        assert_eq!(space.note_action, NoteAction::Keep);
         space.turn(0, 500 * MIB, 0, KEY_BYTES);
         assert_eq!(space.log_allowance(), allowance, "{disk_mib} MiB, {noted_mib:?}");
     }
 }
 
 #[test]
+fn a_member_is_needed_if_it_is_the_sole_voter_or_the_cluster_stays_low_on_space() {
+    let (mut space, members) = (protected_with(0), Members::new(Id(1), &[Id(2), Id(3)]));
+    let are_needed =
+        [(0, true), (400, false), (500, true), (999, true), (1_000, true), (1_001, false)].map(|(ms, is_low)| {
+            space.track_need(at(ms), &members, is_low);
+            space.is_needed
+        });
+    assert_eq!(are_needed, [false, false, false, false, true, false]);
+    space.track_need(at(1_001), &Members::new(Id(1), &[]), false);
+    assert!(space.is_needed);
+}
+
+#[test]
+fn a_disk_is_being_filled_if_it_loses_a_sixteenth_of_the_reserve_and_lacks_room_for_two_snapshots() {
+    let mut space = protected_with(1_000 * MIB);
+    space.turn(100, 1_728 * MIB, 0, KEY_BYTES);
+    assert!(!space.is_being_filled(), "there is room for a snapshot and a backup");
+
+    let mut space = protected_with(300 * MIB);
+    let are_filled = [1_092 * MIB, 1_092 * MIB - 1, 805 * MIB].map(|free| {
+        space.turn(100, free, 0, KEY_BYTES);
+        space.is_being_filled()
+    });
+    assert_eq!(are_filled, [false, true, true]);
+}
+
+#[test]
 fn a_leader_refuses_small_writes_before_the_log_reaches_its_bound() {
     let mut space = protected_with(128 * MIB);
-    let rooms = [96 * MIB - 1, 96 * MIB].map(|log_bytes| {
+    let rooms = [64 * MIB - 1, 64 * MIB].map(|log_bytes| {
         space.turn(0, 500 * MIB, log_bytes, KEY_BYTES);
         space.room(true)
     });
@@ -302,19 +337,16 @@ fn small_writes_do_not_wait_while_a_snapshot_fits() {
 }
 
 #[test]
-fn space_is_held_only_while_the_disk_is_low_and_for_a_snapshot_only_if_that_fits() {
+fn a_note_is_kept_only_while_the_disk_is_low() {
     let mut space = protected_with(200 * MIB);
-    let wanted_mib = [928, 927, 804, 803, 943, 944].map(|free_mib| {
+    let have_notes = [928, 927, 803, 943, 944].map(|free_mib| {
         space.turn(0, free_mib * MIB, 0, KEY_BYTES);
-        match space.spare_action {
-            SpareAction::Hold(holding) => Some(holding.wanted_bytes / MIB),
-            _ => None,
-        }
+        matches!(space.note_action, NoteAction::Save(_))
     });
-    assert_eq!(wanted_mib, [None, Some(864), Some(864), Some(64), Some(864), None]);
+    assert_eq!(have_notes, [false, true, true, true, false]);
     let mut other = with_headroom(0);
     other.advance(at(0), true);
-    assert_eq!((other.spare_action, other.log_allowance()), (SpareAction::Keep, u64::MAX));
+    assert_eq!((other.note_action, other.log_allowance()), (NoteAction::Keep, u64::MAX));
 }
 
 #[test]
@@ -356,11 +388,11 @@ fn an_exit_for_a_quota_on_a_roomy_disk_demands_no_snapshot_of_the_next_start() {
         let data = tempfile::tempdir().expect("a directory");
         let retention = Retention { time: Duration::ZERO, max_bytes: None };
         let guard = GuardedFiles::lock(data.path(), retention).expect("a directory").guard();
-        let has_spare_support = guard.spare.is_some();
+        let is_protected = guard.note.is_some();
         let watcher = Arc::new(Watcher { guard: Some(guard), ..Watcher::default() });
         let space = DiskSpace { directory: data.path().to_owned(), watcher, ..DiskSpace::endless() };
         space.before_exit(Failure { kind, ..space.log_at_limit() });
-        assert_eq!(data.path().join(SPARE).exists(), is_noted && has_spare_support, "{kind}");
+        assert_eq!(data.path().join(NOTE).exists(), is_noted && is_protected, "{kind}");
     }
 }
 
