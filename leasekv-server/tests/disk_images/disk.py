@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import ctypes
 import errno
 import os
@@ -74,6 +75,14 @@ class Disk:
         self.ballast.touch()
         self.shrink(self.free() - size)
         self.files_made = 0
+
+    def with_directory(self, name: str) -> Disk:
+        """The same disk, as another server that shares it sees it."""
+        other = copy.copy(self)
+        other.data = self.path / name
+        other.data.mkdir()
+        os.chown(other.data, SERVER_USER, SERVER_USER)
+        return other
 
     def free(self) -> int:
         """The bytes that the server may still use."""

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from disk import FILE_SYSTEMS, KIB, MIB, Disk
+from disk import BLOCK, FILE_SYSTEMS, KIB, MIB, Disk, unless_full
 from history import Violation
 from load import LARGE, OVERWRITE, SMALL, Load, Writes, is_refusal
 from network import run as run_command
@@ -46,10 +46,13 @@ class Run:
         """An earlier cluster of this run becomes unreachable."""
         name = f"cluster{len(self.clusters) + 1}"
         disks = [Disk(self.directory / f"{name}-disk{it + 1}", self.file_system, size) for it in range(members)]
-        words = ["--disk-reserve", str(reserve), *options]
-        cluster = Supervised(program or self.program, self.directory / name, disks, words)
+        return self.start_on(disks, ["--disk-reserve", str(reserve), *options], program)
+
+    def start_on(self, disks: list[Disk], options: list[str], program: Path | None = None) -> Supervised:
+        directory = self.directory / f"cluster{len(self.clusters) + 1}"
+        cluster = Supervised(program or self.program, directory, disks, options)
         self.clusters.append(self.cleanup.enter_context(closing(cluster)))
-        cluster.found(members)
+        cluster.found(len(disks))
         return cluster
 
     def start_with_keys(
@@ -107,6 +110,110 @@ def backup_at_both_followers(run: Run) -> None:
 def backup_at_one_follower(run: Run) -> None:
     cluster, load = run.start_with_keys(3, DISK, KEYS)
     leave_backup_for_a_while(cluster, load, cluster.followers()[:1], Writes(by_script=False))
+
+
+def take_backup(cluster: Supervised, load: Load, disk: Disk) -> None:
+    """Writes a backup to `disk` under load, and then moves it away."""
+    backup, step = cluster.tool("--dump", "--at", cluster.addresses()), 256 * KIB
+    with load.running():
+        load.write(RESERVE, Writes())
+        with unless_full(), (disk.others / "backup").open("wb", buffering=0) as file:
+            for start in range(0, len(backup), step):
+                file.write(backup[start : start + step])
+                cluster.sleep(0.02)
+        written = (disk.others / "backup").stat().st_size
+        expect(written == len(backup), f"only {written} of the backup's {len(backup)} bytes have fit: {disk}")
+        load.offer(RESERVE, Writes())
+    disk.remove_files()
+    expect_recovery(cluster, load)
+
+
+def backup_beside_a_single_server(run: Run) -> None:
+    """The disk has room for the backup, but only 0.8 of the space that the manual asks for."""
+    cluster, load = run.start_with_keys(1, DISK, KEYS)
+    take_backup(cluster, load, cluster.disks[0])
+    expect(not cluster.exits, "the server has exited")
+
+
+def backup_beside_a_follower(run: Run) -> None:
+    cluster, load = run.start_with_keys(3, DISK, KEYS)
+    take_backup(cluster, load, cluster.disk(cluster.followers()[0]))
+
+
+def members_share_a_disk(run: Run) -> None:
+    """Another program fills it gradually, and removes its files after three seconds."""
+    keys = 16 * MIB
+    disk = Disk(run.directory / "shared", run.file_system, 7 * keys + 2 * RESERVE)
+    disks = [disk, disk.with_directory("data2"), disk.with_directory("data3")]
+    cluster = run.start_on(disks, ["--disk-reserve", str(RESERVE)])
+    load = Load(cluster, keys)
+    load.create_keys()
+    cluster.wait_until_healthy()
+    disk.shrink(3 * keys)
+    for _ in range(20):
+        disk.add_file(2 * MIB)
+        cluster.sleep(0.15)
+    disk.remove_files()
+    expect_recovery(cluster, load)
+
+
+def files_that_stay(run: Run) -> None:
+    """They arrive together with a temporary file, and take almost half of the headroom."""
+    cluster, load = run.start_with_keys(3, 3 * KEYS, KEYS, "--keep-history", "0")
+    cluster.wait_until_healthy()
+    disk, temporary, staying = cluster.disk(cluster.followers()[0]), 16 * MIB, 10 * MIB
+    disk.add_file(temporary + staying)
+    with load.running():
+        load.write(KEYS, Writes())
+        cluster.wait_for("the follower to exit", lambda: cluster.exits)
+        disk.free_part(temporary / (temporary + staying))
+        load.write(KEYS, Writes())
+    expect_recovery(cluster, load)
+
+
+def start_with_smaller_follower(run: Run) -> tuple[Supervised, Load, Server]:
+    cluster, load = run.start_with_keys(3, 3 * DISK, MIB)
+    follower = cluster.followers()[0]
+    cluster.stop(follower)
+    cluster.disk(follower).shrink(2 * DISK)
+    cluster.start(follower)
+    cluster.wait_until_healthy()
+    return cluster, load, follower
+
+
+def add_backlog(cluster: Supervised, size: int) -> None:
+    job = "x" * 256 * KIB
+    while cluster.call("LLEN", "jobs") != size // len(job):
+        cluster.call("RPUSH", "jobs", job)
+
+
+def drain_backlog(cluster: Supervised) -> None:
+    while cluster.call("LLEN", "jobs") != 0:
+        cluster.call("LTRIM", "jobs", 8, -1)
+
+
+def backlog_outgrows_a_follower(run: Run) -> None:
+    """Nothing is written after the backlog has drained.
+
+    The follower misses less than the leader sends at once, then more, and then more than the leader's log has.
+    """
+    cluster, load, _ = start_with_smaller_follower(run)
+    for share in (0.58, 0.7, 0.85):
+        add_backlog(cluster, int(DISK * share))
+        cluster.sleep(2)
+        drain_backlog(cluster)
+        expect_recovery(cluster, load)
+
+
+def backlog_drains_under_load(run: Run) -> None:
+    """The leader has already sent a snapshot with the backlog."""
+    cluster, load, follower = start_with_smaller_follower(run)
+    add_backlog(cluster, DISK * 6 // 10)
+    with load.running():
+        cluster.wait_for("a snapshot from the leader", lambda: "has replaced the log" in follower.log.read_text())
+        drain_backlog(cluster)
+        cluster.wait_until_ready()
+    expect_recovery(cluster, load)
 
 
 def removal_in_two_steps(run: Run) -> None:
@@ -193,16 +300,42 @@ def leaders_snapshot_has_grown(run: Run) -> None:
     expect_recovery(cluster, load)
 
 
+def move_to_small_disk(run: Run, cluster: Supervised, server: Server) -> int:
+    """Moves a stopped member to a disk of about 40 MiB, and returns its exact size."""
+    # Without the ballast, the server sees the true size of a disk.
+    small = Disk(cluster.directory / f"small-{server.id}", run.file_system, DISK // 2)
+    small.enlarge(DISK)
+    capacity, data = small.free(), cluster.disk(server).data
+    run_command("cp", "-a", f"{data}/.", str(small.data))
+    run_command("mount", "--bind", str(small.data), str(data))
+    return capacity
+
+
+def keys_outgrow_all_disks(run: Run) -> None:
+    """No member has room for a snapshot, so only deletions can help."""
+    for members in (1, 3):
+        cluster, load = run.start_with_keys(members, ROOMY_DISK, KEYS)
+        cluster.wait_until_healthy()
+        cluster.stop(*cluster.servers)
+        for server in cluster.servers:
+            move_to_small_disk(run, cluster, server)
+        cluster.revive()
+        with load.running():
+            load.write(RESERVE * 3 // 4, Writes(SMALL))
+        while len(load.keys[LARGE]) * LARGE > KEYS // 4:
+            del load.acknowledged[key := load.keys[LARGE].pop()]
+            expect(not is_refusal(cluster.call("DEL", key)), f"{key} stays")
+        expect_recovery(cluster, load)
+        expect(not cluster.exits, "a member has exited")
+        run.cleanup.close()
+
+
 def keys_outgrow_a_follower(run: Run) -> None:
     """Only the server uses its disk, and the keys are deleted before the log fills it."""
     cluster = run.start(3, 3 * DISK // 2, reserve=RESERVE // 4)
-    # Without the ballast, the server sees the true size of a disk.
-    small = Disk(run.directory / "small", run.file_system, DISK // 2)
-    small.enlarge(DISK)
-    capacity, follower = small.free(), cluster.followers()[0]
+    follower = cluster.followers()[0]
     cluster.stop(follower)
-    run_command("cp", "-a", f"{cluster.disk(follower).data}/.", str(small.data))
-    run_command("mount", "--bind", str(small.data), str(cluster.disk(follower).data))
+    capacity = move_to_small_disk(run, cluster, follower)
     cluster.start(follower)
     for key in range(capacity * 51 // 100 // (256 * KIB)):
         cluster.call("SET", key, "x" * 256 * KIB)
@@ -525,6 +658,22 @@ def files_beside_release(run: Run) -> None:
     expect(our_history >= history - RESERVE // 8, f"the history has {our_history} bytes, the release's {history}")
 
 
+def upgrade_while_low(run: Run) -> None:
+    """Release 0.11.0 holds space in its note."""
+    cluster, load = run.start_with_keys(1, DISK, KEYS, program=run.release)
+    [server], [disk], note = cluster.servers, cluster.disks, "snapshot-000000000000.tmp"
+    disk.add_file(DISK - 2 * KEYS - RESERVE // 2)
+    cluster.wait_for("the note", lambda: note in disk.server_files())
+    cluster.sleep(0.5)
+    cluster.stop(server)
+    cluster.program = str(run.program)
+    cluster.start(server)
+    load.check()
+    expect(0 < disk.server_files().get(note, 0) <= 2 * BLOCK, f"the note is gone or holds space: {disk}")
+    disk.remove_files()
+    expect_recovery(cluster, load)
+
+
 def downgrade_while_low(run: Run) -> None:
     cluster, load = run.start_with_keys(1, DISK, KEYS)
     [server], [disk] = cluster.servers, cluster.disks
@@ -558,12 +707,19 @@ SCENARIOS = {
     for scenario in [
         Scenario(backup_at_both_followers),
         Scenario(backup_at_one_follower),
+        Scenario(backup_beside_a_single_server),
+        Scenario(backup_beside_a_follower),
+        Scenario(members_share_a_disk),
+        Scenario(files_that_stay),
+        Scenario(backlog_outgrows_a_follower),
+        Scenario(backlog_drains_under_load),
         Scenario(removal_in_two_steps),
         Scenario(catching_up_on_a_small_disk),
         Scenario(short_keys_that_just_fit),
         Scenario(restarts_on_a_filled_disk),
         Scenario(leaders_snapshot_has_grown),
         Scenario(keys_outgrow_a_follower, ("ext4",)),
+        Scenario(keys_outgrow_all_disks, ("ext4",)),
         Scenario(follower_with_little_headroom),
         Scenario(no_inodes),
         Scenario(trapped_server_gets_space, EVERYWHERE),
@@ -573,6 +729,7 @@ SCENARIOS = {
         Scenario(locks_and_deletions_while_low),
         Scenario(filling_beside_release, needs_release=True),
         Scenario(files_beside_release, EVERYWHERE, needs_release=True),
+        Scenario(upgrade_while_low, needs_release=True),
         Scenario(downgrade_while_low, needs_release=True),
         Scenario(random_faults, has_seeds=True),
         Scenario(random_faults_beside_release, ("btrfs",), needs_release=True, has_seeds=True),
