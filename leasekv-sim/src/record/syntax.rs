@@ -21,6 +21,8 @@ pub(crate) struct Statement {
     /// The name and the first line of its function, to which the `def` belongs too. `<module>` has the line 0.
     pub function: String,
     pub scope: u32,
+    /// The name of the class around it, to which the `class` line belongs too. Empty outside of classes.
+    pub class: String,
     /// The line of the condition on which it depends, and the outcome that lets it run. An `if` that ends with a jump
     /// also guards the rest of its block.
     pub guard: Option<(u32, bool)>,

@@ -13,7 +13,11 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_harmless_exception_does_not_hide_the_mistake,
             an_exception_that_loses_a_put_comes_first,
             an_exception_that_stops_the_cluster_comes_first,
-            followers_may_ignore_a_leader_that_never_steps_down
+            followers_may_ignore_a_leader_that_never_steps_down,
+            the_term_of_an_entry_is_not_taken_for_the_senders,
+            a_new_leader_that_commits_nothing_is_not_said_to_wait_for_the_dead,
+            an_early_ok_is_not_blamed_for_a_put_that_the_new_leader_has,
+            a_class_that_nothing_uses_is_not_shown
         ]
     ))
 }
@@ -123,4 +127,76 @@ fn followers_may_ignore_a_leader_that_never_steps_down() {
     let events = events(&[("isolate_leader", 0.5), ("part_end", 3.5)]);
     let output = student.play(&json!({"lifetime": 10, "clients": 1, "events": events}));
     assert_says(why(&output), &["true: message['term'] = 2, self.role = 'leader'"], &["must confirm entries"]);
+}
+
+fn the_term_of_an_entry_is_not_taken_for_the_senders() {
+    for [own, previous] in [["currentTerm", "prefixTerm"], ["rpc_term", "p_term"], ["t", "baseTerm"]] {
+        let source = CLASS.replace("term=self.term", &format!("{own}=self.term")).replace("prevLogTerm", previous);
+        let source = source.replace("message[\"term\"]", &format!("message['{own}']"));
+        let student = Student::new(&source, &[("[-self.majority]", "[0]"), REDIRECTS_SLOWLY]);
+        let output = student.play(&json!({"events": events(&[("kill_leader", 1.0)])}));
+        assert_says(&output, &["a majority has"], &["two leaders", "voted for both"]);
+        assert_says(&fs::read_to_string(student.folder.path().join("run.json")).unwrap(), &["in term 2"], &[]);
+    }
+}
+
+fn a_new_leader_that_commits_nothing_is_not_said_to_wait_for_the_dead() {
+    // The loop needs only a majority, but ends at the uncommitted entry that a new leader has inherited.
+    let commits = "for index in range(self.commit_index + 1, len(self.log)):
+            if self.log[index]['term'] != self.term:
+                break
+            if 1 + sum(it >= index for it in self.match_index.values()) >= self.majority:
+                self.commit_index = index
+        if True:";
+    let edits = [
+        ("index = sorted([len(self.log) - 1, *self.match_index.values()])[-self.majority]", commits),
+        ("        if index > self.commit_index and self.log[index][\"term\"] == self.term:\n", ""),
+        ("self.commit_index = index\n            self.apply()", "self.apply()"),
+        ("min(message[\"leaderCommit\"], index)", "min(message['leaderCommit'], index - 1)"),
+        REDIRECTS_SLOWLY,
+    ];
+    let output = Student::new(CLASS, &edits).play(&json!({"events": events(&[("kill_leader", 1.0)])}));
+    assert_says(why(&output), &["if self.log[index]['term'] != self.term:"], &["dead replicas"]);
+}
+
+fn an_early_ok_is_not_blamed_for_a_put_that_the_new_leader_has() {
+    let answers_at_once = "elif request['type'] == 'get':
+            self.send(request['src'], 'ok', MID=request['MID'], value=self.store.get(request['key'], ''))
+        else:
+            self.store[request['key']] = request['value']
+            self.send(request['src'], 'ok', MID=request['MID'])
+            entry = ";
+    let edits = [
+        (LOGS, answers_at_once),
+        ("self.pending[request[\"MID\"]] = {**request, \"term\": self.term}", "pass"),
+        ("self.store[entry[\"key\"]] = entry[\"value\"]", "pass"),
+        REDIRECTS_SLOWLY,
+    ];
+    let student = Student::new(CLASS, &edits);
+    let output = student.play(&json!({"events": events(&[("kill_leader", 2.0)])}));
+    assert_says(why(&output), &["`self.store` did not get it"], &["must log a put first", "before a quorum"]);
+    assert_says(&fs::read_to_string(student.folder.path().join("run.json")).unwrap(), &["before a quorum"], &[]);
+}
+
+fn a_class_that_nothing_uses_is_not_shown() {
+    let abandoned = "class Old:
+    def promote(self):
+        self.role = 'leader'
+
+class Older(Old):
+    def on_vote(self, message):
+        self.votes = {message['src']}
+
+def old_main():
+    Older().promote()
+
+class Replica:";
+    for mistake in [
+        ("len(self.votes) >= self.majority", "len(self.votes) > 5"),
+        ("self.role, self.leader = \"candidate\", BROADCAST", "self.leader = BROADCAST"),
+    ] {
+        let student = Student::new(CLASS, &[("class Replica:", abandoned), mistake]);
+        let output = student.play(&json!({"requests": 10}));
+        assert_says(why(&output), &[" in on_vote, replica "], &["promote", "old_main", "{message['src']}"]);
+    }
 }

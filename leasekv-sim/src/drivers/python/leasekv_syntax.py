@@ -109,6 +109,7 @@ def describe(statement: Statement, lines: list[bytes]) -> dict[str, Any]:
         "text": _text(statement, lines),
         "function": node.name if kind == "function" else statement.function,
         "scope": statement.line if kind == "function" else statement.scope.line,
+        "class": node.name if isinstance(node, ast.ClassDef) else statement.scope.owner,
         "guard": None if kind == "function" else statement.scope.guard,
         "is_silent": statement.is_silent,
         "locals": names,

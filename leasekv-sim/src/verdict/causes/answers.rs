@@ -100,7 +100,13 @@ fn waiting_is_no_help(reading: &Reading<'_>, wrong: &WrongValue) -> bool {
     if Trail::new(reading, put, time + REPLY_TIME).displaced(leader).is_some() {
         return true;
     }
-    let until = wrong.time.saturating_sub(COMMIT_TIME);
+    // The put was not lost if it reached the replica that later answered the get in the leader's place.
+    if wrong.by != leader && reading.deliveries(put, wrong.time).iter().any(|(sent, _)| sent.to == wrong.by) {
+        return true;
+    }
+    // Nor did the get overtake the put's replication, if a majority had replied when the get arrived.
+    let asked = reading.requests.get(wrong.request as usize).and_then(|get| get.received);
+    let until = wrong.time.saturating_sub(COMMIT_TIME).max(asked.map_or(Duration::ZERO, |it| it.0));
     let replied = match Trail::new(reading, put, wrong.time).is_never_shown() {
         true => senders(reading.during(time, until).iter().filter(|it| it.to == leader && it.passed && it.confirms())),
         false => senders(reading.deliveries(put, until).into_iter().filter_map(|it| it.1)),

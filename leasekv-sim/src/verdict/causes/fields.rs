@@ -16,6 +16,26 @@ const ENVELOPE: [&str; 5] = ["src", "dst", "leader", "type", "MID"];
 pub(super) const TERM: [&str; 5] = ["term", "epoch", "ballot", "view", "generation"];
 const ENTRY: [&str; 6] = ["prev", "last", "log", "entry", "conflict", "commit"];
 const AMOUNT: [&str; 6] = ["ind", "idx", "len", "count", "num", "votes"];
+/// What may precede and follow a word of [`TERM`] in a name that certainly means the sender's own term.
+const BEFORE_OWN_TERM: [&str; 16] = [
+    "",
+    "current",
+    "curr",
+    "cur",
+    "my",
+    "own",
+    "src",
+    "sender",
+    "leader",
+    "candidate",
+    "follower",
+    "voter",
+    "node",
+    "replica",
+    "raft",
+    "election",
+];
+const AFTER_OWN_TERM: [&str; 5] = ["", "number", "num", "no", "id"];
 /// Parts of names that mean yes, that mean no, and of flags that mean neither.
 const YES: [&str; 6] = ["grant", "succe", "accept", "ok", "vote", "yes"];
 const NO: [&str; 8] = ["reject", "deny", "denied", "refus", "fail", "nack", "conflict", "mismatch"];
@@ -37,7 +57,7 @@ impl<'a> Fields<'a> {
         let object = |text: &'a str| serde_json::from_str::<BTreeMap<String, &'a RawValue>>(text).unwrap_or_default();
         let mut fields = object(text);
         // Some replicas keep their own fields in an object of their own.
-        if !fields.keys().any(|name| is_term(name)) {
+        if !fields.keys().any(|name| may_be_term(name)) {
             let inner = fields.extract_if(.., |name, value| value.get().starts_with('{') && !has_part(name, &ENTRY));
             let inner: Vec<_> = inner.flat_map(|(_, value)| object(value.get())).collect();
             for (name, value) in inner {
@@ -126,9 +146,16 @@ pub(in crate::verdict) fn refuses(text: &str) -> bool {
     Fields::new(text).answer().0 == Some(false)
 }
 
-/// Whether `name` is a usual name for the sender's term.
-pub(super) fn is_term(name: &str) -> bool {
+/// Whether `name` may mean the sender's term. It may also mean that of a log entry, as `prefixTerm` does.
+pub(super) fn may_be_term(name: &str) -> bool {
     has_part(name, &TERM) && !has_part(name, &ENTRY)
+}
+
+/// Whether `name` is a usual name for the sender's own term, such as `term` or `currentTerm`.
+pub(super) fn is_own_term(name: &str) -> bool {
+    let letters = name.to_ascii_lowercase().replace(['_', '-', ' '], "");
+    let mut splits = TERM.iter().filter_map(|word| letters.split_once(word));
+    splits.any(|(before, after)| BEFORE_OWN_TERM.contains(&before) && AFTER_OWN_TERM.contains(&after))
 }
 
 pub(super) fn has_part(name: &str, parts: &[&str]) -> bool {

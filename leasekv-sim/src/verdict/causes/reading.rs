@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::cause::{join_with_and, seconds};
 use super::entries::{Layout, has_value, has_word};
-use super::fields::{Fields, has_part, is_term};
+use super::fields::{Fields, has_part, is_own_term, may_be_term};
 use super::guess::Guess;
 use crate::record::exchange::{Datagram, Exchange, Request};
 use crate::record::journal::Fate;
@@ -285,12 +285,16 @@ pub(super) fn senders<'a>(messages: impl IntoIterator<Item = &'a Message<'a>>) -
     ids.into_iter().collect()
 }
 
-/// Finds each message's term: by a usual name, or else as the only number that all messages have, that no sender ever
-/// lowers, and that changes, but seldom.
+/// Finds each message's term. An entry's term in its place would show two leaders in one term, so the term stays
+/// unknown unless the field is certain.
+///
+/// A field is certain if it has a usual name, and no other field with such a name disagrees. If no message has one, we
+/// take the only number that all messages have and that no sender ever lowers. Unless its name suggests a term, it must
+/// also change, but seldom.
 fn find_terms(messages: &mut [Message<'_>]) {
     for message in messages.iter_mut().filter(|it| it.role != Role::Polls) {
-        let named = message.numbers.iter().filter(|(name, _)| is_term(name));
-        message.term = named.min_by_key(|(name, _)| name.len()).map(|it| it.1);
+        let mut named = message.numbers.iter().filter(|(name, _)| is_own_term(name)).map(|it| it.1);
+        message.term = named.next().filter(|first| named.all(|other| other == *first));
     }
     if messages.iter().any(|it| it.term.is_some()) {
         return;
@@ -301,7 +305,7 @@ fn find_terms(messages: &mut [Message<'_>]) {
             values.insert(it.number(name));
             it.number(name).is_some_and(|number| last.insert(it.from, number) <= Some(number))
         });
-        rises && values.len() > 1 && 4 * values.len() <= messages.len()
+        rises && (may_be_term(name) || values.len() > 1 && 4 * values.len() <= messages.len())
     };
     let names = messages.iter().take(1).flat_map(|it| &it.numbers).map(|it| &it.0);
     let names: Vec<String> = names.filter(behaves).cloned().collect();

@@ -49,7 +49,7 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         let is_committed = trail.committed().is_some_and(|(commit, _)| commit.from == leader);
         let advice = match is_committed {
             true => "a leader must answer the client of each put that it commits",
-            false => advice_on_commits(input, reading, leader, time),
+            false => advice_on_commits(input, reading, reign, time),
         };
         let who = replied(&confirmed);
         let text =
@@ -69,7 +69,7 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             "{}, but {leader} never acknowledged the put. The replies do not show whether they accept it. If they do: {}. If \
              not, the leader must go back in its log, and send the missing entries",
             replied(&replies),
-            advice_on_commits(input, reading, leader, time),
+            advice_on_commits(input, reading, reign, time),
         ).into());
     }
     let Some(first) = sent.first() else {
@@ -117,14 +117,18 @@ pub(super) fn not_stored(input: &RuleInput<'_>, trail: &Trail<'_>) -> Option<Gue
     uncarried.or_else(|| steady.find_map(|it| trail.unkept(it.id)))
 }
 
-/// Advises a leader that got a put at `time`, and did not acknowledge it although a majority had it.
-fn advice_on_commits(input: &RuleInput<'_>, reading: &Reading<'_>, leader: Id, time: Duration) -> &'static str {
-    let acknowledged = input.observed.last_put.unwrap_or_default();
+/// Advises the leader of `reign`, which got a put at `time`, and did not acknowledge it although a majority had it.
+///
+/// It is said to wait for the dead only if it committed puts until a follower died, and none afterwards. A leader that
+/// has never committed a put may be stuck for other reasons, such as an entry of its predecessor's term.
+fn advice_on_commits(input: &RuleInput<'_>, reading: &Reading<'_>, reign: &Reign, time: Duration) -> &'static str {
+    let (leader, acknowledged) = (reign.leader, input.observed.last_put.unwrap_or_default());
+    let mut oks = reading.requests.iter().filter(|it| it.value.is_some()).filter_map(|it| it.ok);
+    let has_committed = oks.any(|(time, by)| by == leader && time >= reign.since);
     let stuck = reading.requests.iter().find(|it| it.value.is_some() && it.time > acknowledged);
     let latest = stuck.map_or(Duration::MAX, |it| it.time + BEFORE_KILL).min(time + AT_ONCE);
     let mut dead = input.observed.replicas.iter().filter(|it| it.id != leader).filter_map(|it| it.down_since());
-    // Waiting for the dead explains only a standstill that began with a death.
-    match dead.any(|since| since <= latest && acknowledged <= since + AT_ONCE) {
+    match has_committed && dead.any(|since| since <= latest && acknowledged <= since + AT_ONCE) {
         true => "commit and acknowledge a put when a majority has it, without waiting for dead replicas",
         false => "a put that a majority has must be committed, and its client answered",
     }

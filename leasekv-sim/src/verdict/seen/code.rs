@@ -9,6 +9,7 @@
 //! a dotted name such as `self.state.votes`. A *span* is a range of source text, such as one expression.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::rc::Rc;
 
 use crate::record::sight::{Sent, Sight, SourceLocation, Span, StackNumber};
 use crate::record::syntax::{Kind, Part, Role, Statement};
@@ -29,6 +30,8 @@ pub(super) struct Code<'a> {
     /// The hubs, by source file and name. A function is a hub if it is on a call stack that reads the socket or sends
     /// queued messages, or if it leads to at least [`HUB_TYPES`] types of messages.
     hubs: HashSet<(usize, &'a str)>,
+    /// The names of the classes that the program does not use. Searches skip their statements.
+    unused_classes: Rc<BTreeSet<&'a str>>,
 }
 
 impl<'a> Code<'a> {
@@ -42,7 +45,8 @@ impl<'a> Code<'a> {
                 .or_default()
                 .extend(sent.header.iter().map(|(_, kind)| &**kind));
         }
-        let mut code = Code { sight, lines, senders, hubs: HashSet::new() };
+        let mut code = Code { sight, lines, senders, hubs: HashSet::new(), unused_classes: Rc::default() };
+        code.unused_classes = Rc::new(code.find_unused_classes());
         let mut types: HashMap<_, BTreeSet<&str>> = HashMap::new();
         for (&stack, kinds) in &code.senders {
             for location in code.locations(stack) {
@@ -64,6 +68,30 @@ impl<'a> Code<'a> {
         code.hubs =
             types.into_iter().filter(|entry| entry.1.len() >= HUB_TYPES).map(|entry| entry.0).chain(readers).collect();
         code
+    }
+
+    /// Variables and functions are matched by name, so the `self.state` of an abandoned class would be taken for the
+    /// replica's. A class or a function outside of classes is *used* if its code has run, or if used code names it. So a
+    /// class `Leader` is used even if nobody ever wins an election.
+    fn find_unused_classes(&self) -> BTreeSet<&'a str> {
+        let owner = |it: &'a Statement| if it.class.is_empty() { &*it.function } else { &*it.class };
+        let traced = self.sight.replicas.iter().flat_map(|replica| replica.last_runs.keys().copied());
+        let stacked = self.sight.stacks.iter().flatten().map(|location| (location.source, location.line));
+        // A `def` and the body of a class run when the file is imported, which is no use.
+        let ran = traced.chain(stacked).filter_map(|(source, line)| self.statement_in(source, line));
+        let ran = ran.filter(|it| it.kind != Kind::Function && self.function(it).is_some());
+        let mut used: BTreeSet<&str> = ran.map(owner).chain(["<module>"]).collect();
+        let is_import = |it: &Statement| it.text.starts_with("import ") || it.text.starts_with("from ");
+        let mut pending = Vec::from_iter(used.iter().copied());
+        let mut names_in: HashMap<&str, Vec<&str>> = HashMap::new();
+        for statement in self.statements().filter(|it| !it.is_silent && !is_import(it)) {
+            let names = statement.text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            names_in.entry(owner(statement)).or_default().extend(names);
+        }
+        while let Some(user) = pending.pop() {
+            pending.extend(names_in.remove(user).into_iter().flatten().filter(|name| used.insert(*name)));
+        }
+        self.statements().map(|it| &*it.class).filter(|class| !class.is_empty() && !used.contains(class)).collect()
     }
 
     pub(super) fn locations(&self, stack: StackNumber) -> &'a [SourceLocation] {
@@ -175,8 +203,11 @@ impl<'a> Code<'a> {
         (line as usize).checked_sub(1).and_then(|at| lines.get(at)).map_or("", |text| text)
     }
 
+    /// All statements, except for those of unused classes.
     pub(super) fn statements(&self) -> impl DoubleEndedIterator<Item = &'a Statement> + Clone + use<'a> {
-        self.sight.sources.iter().flat_map(|source| &source.statements)
+        let unused = Rc::clone(&self.unused_classes);
+        let all = self.sight.sources.iter().flat_map(|source| &source.statements);
+        all.filter(move |statement| !unused.contains(&*statement.class))
     }
 
     fn statement_in(&self, source: usize, line: u32) -> Option<&'a Statement> {

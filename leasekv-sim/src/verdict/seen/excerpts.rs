@@ -124,6 +124,9 @@ fn build_excerpt<'a>(
     let main = first[0];
     let further = slice.iter().filter(|found| found.weight >= MIN_WEIGHT);
     let further = further.map(|found| &found.step).filter(|step| first.iter().all(|known| !known.is(step)));
+    // The slice finds a `return` by the name of its function, which another class may use too.
+    let further =
+        further.filter(|step| step.statement.kind != Kind::Jump || run.may_have_run(step.point, step.statement));
     let mut marks: Vec<_> =
         first.iter().chain(further).map(|step| (step.statement, step.point, mark(run, step, main.point))).collect();
     marks.dedup_by(|a, b| a.0.is(b.0) && a.2 == b.2);
@@ -169,8 +172,10 @@ fn mark(run: &RecordedRun<'_>, step: &Step<'_>, main: Point) -> Mark {
             || step.recorded.is_none() && step.span != step.statement.span());
     let mut words = Vec::from_iter(is_clear.then(|| change(run, point)).flatten());
     words.extend((point.id != main.id).then(|| format!("in {}", point.id)));
-    // If a statement only computed a value and has no probe, the time at which it ran is unknown.
-    let has_time = step.recorded.is_some() || !matches!(step.link, Link::Value);
+    // If a statement only computed a value and has no probe, the time at which it ran is unknown. A `def` is marked
+    // because nothing calls it, so it has no time either.
+    let has_time =
+        step.recorded.is_some() || !matches!(step.link, Link::Value) && step.statement.kind != Kind::Function;
     words.extend(
         (has_time && point.time.abs_diff(main.time) > REACTION_TIME / 2).then(|| format!("at {}", seconds(point.time))),
     );

@@ -340,6 +340,13 @@ impl<'a> RecordedRun<'a> {
         self.ids().any(|id| self.changes_by.contains_key(&(id.0.into(), statement.source, statement.line)))
     }
 
+    /// `false` if the recording proves that the replica had not run `statement` by `point`.
+    pub(super) fn may_have_run(&self, point: Point, statement: &Statement) -> bool {
+        // A process that ended abruptly has reported no statement at all.
+        let ran = &self.replica(point.id).last_runs;
+        !self.is_watched(point.time) || ran.is_empty() || ran.contains_key(&(statement.source, statement.line))
+    }
+
     /// The index of the last change that `statement` made before `point`.
     pub(super) fn last_change_by(&self, point: Point, statement: &Statement) -> Option<usize> {
         let all = self.changes_by.get(&(point.id.0.into(), statement.source, statement.line))?;

@@ -3,7 +3,8 @@
 //! The analysis identifies that put, and follows its value through the variables of the replica that answered the get.
 //! It reports those of these findings that apply:
 //!
-//! - The put was acknowledged or applied before a majority had logged it, or the logs diverged.
+//! - The put was acknowledged or applied before a majority had logged it, unless it was replicated in time all the same.
+//! - The logs diverged.
 //! - A caught exception interrupted the handling of the put.
 //! - The answering replica never stored the put, lost it again, or logged it without applying it.
 //! - A replica without the put became leader, or the answering replica still acted as leader beside another one.
@@ -85,10 +86,9 @@ pub(super) fn explain(
     // waits for a majority.
     let is_from_follower = roles.reign_at(point).is_none()
         && cause.guesses.iter().any(|guess| guess.claims.contains(&Claim::FollowerAnswersGets));
-    notes.add_violation(
-        run,
-        checks::commit(run, puts, put).filter(|violation| !is_from_follower && violation.point.time <= point.time),
-    );
+    if !is_from_follower && (is_early || !was_replicated_in_time(run, watched, point, put, get)) {
+        notes.add_violation(run, checks::commit(run, puts, put).filter(|violation| violation.point.time <= point.time));
+    }
     if let Some(difference) = difference {
         notes.add_violation(run, Some(difference.violation.clone()));
     } else {
@@ -129,6 +129,23 @@ pub(super) fn explain(
         other.mention(run, notes);
     }
     Some(())
+}
+
+/// Whether `put` got where `get` needed it, so that an early `ok` did no harm.
+///
+/// The replica that answered must have had the put in its log. If it had sent the `ok` itself, that proves nothing, so a
+/// majority must also have logged the put before the get arrived.
+fn was_replicated_in_time(
+    run: &RecordedRun<'_>,
+    Watched { puts, .. }: &Watched<'_>,
+    point: Point,
+    put: &Request,
+    get: &Request,
+) -> bool {
+    let has = |point: Point| puts.log.is_some_and(|log| puts.has(run, point, log, put));
+    let asked = get.received.map_or(point.time, |(time, _)| time.min(point.time));
+    let is_successor = put.ok.is_some_and(|(_, by)| by != point.id);
+    has(point) && (is_successor || run.ids().filter(|id| has(run.after(*id, asked))).count() >= run.majority())
 }
 
 /// If `put` is in the log but was never applied to the store, returns the variables that may show why: the log, and
