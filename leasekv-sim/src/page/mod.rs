@@ -12,6 +12,7 @@
 //! | `legible` | writes source and values as one visible line |
 //! | `sweep` | the data of a page about many runs |
 //! | `assets/model.js` | the run's data for the other scripts: replicas' states over time, the messages of a request |
+//! | `assets/selection.js` | the filter, the followed requests and the selection, as one state |
 //! | `assets/reigns.js` | who led when, also at the same time |
 //! | `assets/theme.js` | colours, dashes and shapes for light and dark mode |
 //! | `assets/lanes.js` | the lanes of the diagram: roles, leases, commits, partitions |
@@ -45,10 +46,11 @@ use crate::trace::Trace;
 use crate::verdict::samples::Sweep;
 
 const STYLE: &str = include_str!("assets/style.css");
-const RUN_SCRIPTS: [&str; 15] = [
+const RUN_SCRIPTS: [&str; 16] = [
     include_str!("assets/theme.js"),
     include_str!("assets/reigns.js"),
     include_str!("assets/model.js"),
+    include_str!("assets/selection.js"),
     include_str!("assets/lanes.js"),
     include_str!("assets/bands.js"),
     include_str!("assets/diagram.js"),

@@ -8,6 +8,7 @@
 //! With `LEASEKV_SCREENSHOTS=DIR`, some tests also save screenshots in that directory.
 
 mod failures;
+mod following;
 mod foreign;
 mod results;
 mod runs;

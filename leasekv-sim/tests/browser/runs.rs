@@ -187,7 +187,9 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &FinishedRun) {
         let text = line["data"].to_string();
         mids.iter().any(|mid| text.contains(mid))
     }));
-    assert_eq!(passing(), of_key);
+    // An acknowledgement has no MID, and belongs to the request all the same.
+    let acknowledgements = browser.number("leasekv.state.followed.steps.filter((it) => it.kind === 'ack').length");
+    assert_eq!(passing(), of_key + acknowledgements);
     browser.click("#reset");
     assert_eq!(passing(), all);
 }

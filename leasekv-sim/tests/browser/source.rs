@@ -110,6 +110,40 @@ fn the_cause_and_the_timeline_are_on_the_first_screen() {
     }
 }
 
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn the_links_of_a_cause_bring_their_moment_into_view() {
+    let (program, browser) = (Program::with(&[]), Browser::start());
+    let waits_for_all = include_str!("../patches/with_class.py").replace("[-self.majority]", "[0]");
+    fs::write(program.path("replica.py"), waits_for_all).unwrap();
+    program.bench("-r @replica.py dead-follower --virtual --seed 1 --report @report.html");
+    browser.resize(1280, 720);
+    let is_in_view = "const { top, bottom } = document.getElementById('diagram').getBoundingClientRect(); \
+        return top >= 0 && bottom <= innerHeight";
+    // A request, the time of the standstill, and a time in the evidence.
+    for link in ["#story > li:last-child .link", ".standstill .link", ".cause details li .link"] {
+        browser.open(&program.path("report.html"));
+        browser.run("document.querySelector('.cause > details').open = true; scrollTo(0, 0)");
+        assert_eq!(browser.run(is_in_view), false);
+        browser.click(link);
+        assert_eq!(browser.run(is_in_view), true, "{link}");
+    }
+
+    // The first link names the line that no longer runs, and not the line of the excerpt.
+    browser.click("#story .link");
+    program.assert_marked(&browser, "replica.py", "self.commit_index = index");
+    assert!(browser.text("#variables h3").starts_with("Variables of 0002 at 11.99"));
+
+    browser.click(&format!("{} th button", row("self.deadline")));
+    let listed = || browser.number("document.querySelectorAll('.history li:not(.soft)').length");
+    let more = browser.text(".history .soft button");
+    let hidden = more.strip_prefix("and ").and_then(|it| it.strip_suffix(" earlier changes")).expect(&more);
+    let all = listed() + hidden.parse::<f64>().unwrap();
+    browser.click(".history .soft button");
+    assert_eq!(listed(), all);
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
 /// Selects the first message of a type, as a click on its arrow does.
 fn select(browser: &Browser, kind: &str) {
     browser.run(&format!(

@@ -163,3 +163,26 @@ fn bars_stand_on_the_right_side_of_thresholds() {
     }
     assert_eq!(browser.console_errors(), json!([]));
 }
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn figures_keep_their_zeros_and_a_failed_run_has_the_words_of_the_terminal() {
+    let browser = Browser::start();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let (results, page) = (path("results.jsonl"), path("page.html"));
+    let run = json!({"config": "c", "seed": 1, "passed": false, "causes": [{"text": "nobody answered `vote`"}],
+        "metrics": {"total_msgs": 123_456, "duplicates": 1}, "thresholds": {"duplicates": [0, 2, 3]},
+        "outages_ms": [0.25, 1_000.02, 21_959.7]});
+    std::fs::write(&results, format!("{run}\n")).unwrap();
+    simulator(&["--merge", &results, "--report", &page]);
+    browser.open(page.as_ref());
+    let text = browser.text("main");
+    let figures = ["least 0.25 ms · median 1000 ms · p99 21960 ms", "greatest 123456"];
+    for part in figures.into_iter().chain(["bonus not offered", "no credit 1", "A failed run earns no credit"]) {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert!(!text.contains("< 0") && !text.contains('`'), "{text}");
+    assert_eq!(browser.text(".why code"), "vote");
+    assert_eq!(browser.console_errors(), json!([]));
+}

@@ -13,15 +13,12 @@ L.causes = (model, hooks) => {
   const isWrongValue = (cause) => ["incorrect", "not_linearizable"].includes(cause.kind)
     && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
 
-  // Sets what a text quotes in backticks as code, and links the lines of the program that it names. The line of an
-  // excerpt leads to that excerpt's moment.
-  const linked = (text, excerpt) => L.legible(text).split(/(`[^`]*`)/).map((part, index) => {
-    if (index % 2) return el("code", {}, part.slice(1, -1));
-    return part.split(/(?=\bline \d)/).map((it) => {
-      const found = /^line \d/.test(it) && hooks.lineLink(it, excerpt);
-      return found ? [found.link, it.slice(found.length)] : it;
-    });
-  });
+  // Links the lines of the program that a text names. `moment` is the `replica` and the `time_ns` that the text is
+  // about, if they are known.
+  const linked = (text, moment) => L.quoted(text, (part) => part.split(/(?=\bline \d)/).map((it) => {
+    const found = /^line \d/.test(it) && hooks.lineLink(it, moment);
+    return found ? [found.link, it.slice(found.length)] : it;
+  }));
   // Earlier releases stored only texts.
   const SEEN = "seen: ";
   const isSeen = (it) => String(it.text).startsWith(SEEN);
@@ -43,8 +40,9 @@ L.causes = (model, hooks) => {
     const { text = it.text.slice(SEEN.length), excerpt, states, main } = it.seen ?? {};
     const drawn = excerpt && L.excerpt(excerpt, hooks.excerptLink);
     const state = ({ name, value, replica, time_ns: time, since }) => el("div", {},
-      el("code", {}, L.legible(`${name} = ${value}`)), linked(` in ${replica} at ${L.seconds(time)} (since ${since})`));
-    return el("div", { class: "seen" }, el("i", {}, "Seen:"), " ", linked(text, excerpt), Array.isArray(states) ? states.filter(Boolean).map(state) : null,
+      el("code", {}, L.legible(`${name} = ${value}`)), linked(` in ${replica} at ${L.seconds(time)} (since ${since})`, { replica, time_ns: time }));
+    const moment = excerpt ?? { replica: it.replica, time_ns: it.seen?.time_ns };
+    return el("div", { class: "seen" }, el("i", {}, "Seen:"), " ", linked(text, moment), Array.isArray(states) ? states.filter(Boolean).map(state) : null,
       drawn && !(main && sights.includes(it)) ? el("details", {}, el("summary", {}, "source"), drawn) : drawn || null);
   };
   // A guess is set apart from what the run proves. Older results have only a text.

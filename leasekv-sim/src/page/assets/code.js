@@ -236,15 +236,22 @@ L.code = (model, hooks) => {
   };
   const mark = (place) => showStacks([...(current ? stacksOf(current) : []), ["the cause names", [place]]], true);
   const placeOf = (excerpt) => [code.sources.findIndex((it) => it.name === excerpt.file), excerpt.line];
-  const excerptLink = (text, excerpt) => opener(text, () => {
-    const replica = model.number.get(excerpt.replica);
-    hooks.goToTime(excerpt.time_ns, replica);
-    show([atTime(replica, excerpt.time_ns)]);
-    mark(placeOf(excerpt));
+  // Links to a place. If `moment` has a replica's ID and a time, the variables are those of that moment. Otherwise there
+  // are none, because those of an earlier selection would mislead.
+  const placeLink = (text, place, moment) => opener(text, () => {
+    const [replica, time] = [model.number.get(moment?.replica), moment?.time_ns];
+    if (model.isReplica(replica) && Number.isFinite(time)) {
+      hooks.goToTime(time, replica);
+      show([atTime(replica, time)]);
+    } else {
+      clear();
+    }
+    mark(place);
   });
+  const excerptLink = (text, excerpt) => placeLink(text, placeOf(excerpt), excerpt);
   // Reads `line 7` or `line 7 of raft.py` at the start of a text. Returns the length of those words, and a
-  // link; or `null` if the page has no such line. Only the line of `excerpt` has a moment, and so variables.
-  const lineLink = (text, excerpt) => {
+  // link; or `null` if the page has no such line.
+  const lineLink = (text, moment) => {
     const [words, number] = /^line (\d+)/.exec(text);
     const named = code.sources.map((it) => ` of ${it.name}`).map((it) => (text.startsWith(it, words.length) ? it.length : 0));
     const more = Math.max(...named);
@@ -252,11 +259,7 @@ L.code = (model, hooks) => {
     const place = [named.indexOf(more), Number(number)];
     if (!(more || isBare) || !(place[1] <= code.sources[place[0]].lines?.length)) return null;
     const length = words.length + more;
-    if (excerpt && String(placeOf(excerpt)) === String(place)) return { length, link: excerptLink(text.slice(0, length), excerpt) };
-    return { length, link: opener(text.slice(0, length), () => {
-      clear();
-      mark(place);
-    }) };
+    return { length, link: placeLink(text.slice(0, length), place, moment) };
   };
   const ofMessage = (n) => {
     const moments = [sends[n] && atSend(n), reads[n] && afterRead(n)].filter(Boolean);

@@ -1,8 +1,9 @@
 // The space-time diagram: a lane for each replica and one for the clients, time to the right. Draws
 // on a canvas only what can be seen, so that it stays fluid with any number of messages. What is drawn
 // on the lanes themselves is in `lanes.js`.
-L.diagram = (model, canvas, hooks) => {
+L.diagram = (model, selection, canvas, hooks) => {
   const { messages, data, end } = model;
+  const { state } = selection;
   const LEFT = 74;
   const RIGHT = 14;
   const AXIS = 46;
@@ -10,11 +11,7 @@ L.diagram = (model, canvas, hooks) => {
   const many = () => Math.min(Math.max(width * 0.6, 300), 1500);
   const LEAST_SPAN = 20e3;
   const view = { from: 0, to: end };
-  const filter = { kinds: new Set(), replicas: new Set(), client: -1, attempts: null };
-  let followed = null;
-  let selected = null;
   let hovered = null;
-  let cursor = null;
   let frames = 0;
   let wanted = false;
   let width = 0;
@@ -32,26 +29,14 @@ L.diagram = (model, canvas, hooks) => {
     LEFT, RIGHT, laneHeight, view, x, laneY, width: () => width,
   });
 
-  // For each message, 1 if it passes the filters.
-  let passes = new Uint8Array(model.count);
-  const refilter = () => {
-    for (let n = 0; n < model.count; n += 1) {
-      const [from, to] = [messages.from[n], messages.to[n]];
-      let pass = !filter.kinds.has(messages.kind[n]);
-      if (pass && filter.replicas.size) pass = filter.replicas.has(from) || filter.replicas.has(to);
-      if (pass && filter.client >= 0) {
-        pass = from === filter.client || to === filter.client
-          || (messages.related[n] ?? []).some((a) => model.attempts.client[a] === filter.client);
-      }
-      if (pass && filter.attempts) {
-        pass = filter.attempts.has(messages.attempt[n])
-          || (messages.related[n] ?? []).some((a) => filter.attempts.has(a));
-      }
-      passes[n] = pass ? 1 : 0;
-    }
-    hooks.filtered?.();
+  // For each message, 1 if it is drawn.
+  const passes = new Uint8Array(model.count).fill(1);
+  const refresh = () => {
+    passes.forEach((_, n) => { passes[n] = Number(selection.isDrawn(n)); });
     draw();
   };
+  // While requests are followed, all other messages are faint, and cannot be selected.
+  const isBright = (n) => !state.followed || state.followed.messages.has(n);
 
   const clampView = () => {
     const span = Math.min(Math.max(view.to - view.from, LEAST_SPAN), end * 1.02);
@@ -96,6 +81,7 @@ L.diagram = (model, canvas, hooks) => {
   };
 
   const drawMessages = (context, chrome) => {
+    const { followed, selected } = state;
     const [first, last] = model.visible(view.from, view.to);
     const groups = new Map();
     const ends = new Map();
@@ -107,7 +93,7 @@ L.diagram = (model, canvas, hooks) => {
       if (!passes[n]) continue;
       if (model.finish[n] < view.from) continue;
       shown += 1;
-      const bright = !followed || followed.has(n);
+      const bright = isBright(n);
       const [x0, y0, x1, y1, broken] = line(context, n);
       // Lines that would cover each other exactly are drawn once.
       if (x1 - x0 < 1.5) {
@@ -282,7 +268,7 @@ L.diagram = (model, canvas, hooks) => {
     context.textAlign = "right";
     context.font = "600 13px ui-monospace, monospace";
     for (let lane = 0; lane < model.lanes; lane += 1) {
-      const faded = filter.replicas.size && lane > 0 && !filter.replicas.has(lane - 1);
+      const faded = state.filter.replicas.length && lane > 0 && !state.filter.replicas.includes(lane - 1);
       context.fillStyle = faded ? chrome.dead : chrome.ink;
       if (lane === 0) context.font = "600 12px system-ui, sans-serif";
       else context.font = "600 13px ui-monospace, monospace";
@@ -310,13 +296,13 @@ L.diagram = (model, canvas, hooks) => {
     drawPrinted(context, chrome);
     drawLabels(context, chrome);
     drawNames(context, chrome);
-    if (cursor !== null) {
+    if (state.marked !== null) {
       context.strokeStyle = chrome.focus;
       context.lineWidth = 1.5;
       context.setLineDash([1, 2]);
       context.beginPath();
-      context.moveTo(x(cursor), AXIS - 4);
-      context.lineTo(x(cursor), height - 12);
+      context.moveTo(x(state.marked), AXIS - 4);
+      context.lineTo(x(state.marked), height - 12);
       context.stroke();
       context.setLineDash([]);
     }
@@ -338,7 +324,7 @@ L.diagram = (model, canvas, hooks) => {
     for (let place = first; place < last; place += 1) {
       const n = model.order[place];
       if (!passes[n] || model.finish[n] < at - slack) continue;
-      if (followed && !followed.has(n)) continue;
+      if (!isBright(n)) continue;
       const [x0, y0, x1, y1] = line(null, n);
       const [dx, dy] = [x1 - x0, y1 - y0];
       const size = dx * dx + dy * dy || 1;
@@ -411,28 +397,24 @@ L.diagram = (model, canvas, hooks) => {
   canvas.addEventListener("dblclick", (event) => zoom(0.25, timeAt(event.offsetX)));
   new ResizeObserver(draw).observe(canvas);
   L.theme.onChange(draw);
-  passes.fill(1);
 
   // Returns the message after the selected one (`step` is 1) or before it (-1). Skips filtered and dimmed messages.
   const neighbour = (step) => {
-    let place = selected === null
+    let place = state.selected === null
       ? model.visible(view.from, view.to)[step > 0 ? 0 : 1] - (step > 0 ? 1 : 0)
-      : model.order.indexOf(selected);
+      : model.order.indexOf(state.selected);
     for (place += step; place >= 0 && place < model.count; place += step) {
       const n = model.order[place];
-      if (passes[n] && (!followed || followed.has(n))) return n;
+      if (passes[n] && isBright(n)) return n;
     }
     return null;
   };
 
   return {
-    view, filter, refilter, setView, zoom, pan, fit, draw, messageAt, laneY, neighbour, x, timeAt,
+    view, refresh, setView, zoom, pan, fit, draw, messageAt, laneY, neighbour, x, timeAt,
     passing: () => passes.reduce((sum, pass) => sum + pass, 0),
     frames: () => frames,
     shown: () => shown,
-    select: (n) => { selected = n; draw(); },
-    mark: (time) => { cursor = time; draw(); },
-    follow: (set) => { followed = set; draw(); },
     lineOf: (n) => line(null, n),
   };
 };

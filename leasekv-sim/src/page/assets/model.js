@@ -246,7 +246,7 @@ L.model = (data) => {
     const steps = [];
     const request = attempts.message[attempt];
     const put = attempts.put[attempt] === 1;
-    const step = (time, text, more = {}) => steps.push({ time, text, ...more });
+    const step = (time, text, more = {}) => steps.push({ time, text, request: attempts.request[attempt], ...more });
     // The travel time is shown only in virtual time. With real processes, the simulator knows when it forwarded a
     // message, but not when the message was sent or received.
     const arrived = (n) => {
@@ -371,7 +371,7 @@ L.model = (data) => {
   // For each replica, the periods in which it printed lines that the page does not have.
   const unprinted = printed.map((_, replica) => (output.gaps[replica] ?? [])
     .map(([from, to, lines]) => ({ from, to, text: data.end.output_left_out
-      ? `printed lines are left out; the trace has ${lines} of them` : `${lines} printed lines are only in the trace` })));
+      ? `printed lines are left out; the trace has ${lines} of them` : `${L.plural(lines, "printed line is", "printed lines are")} only in the trace` })));
   // The periods whose messages a kept trace has left out.
   const messageGaps = [data.start.options?.message_gaps].flat().filter((gap) => Array.isArray(gap) && gap.length === 2 && gap.every(Number.isFinite));
   const linesWith = (text) => {

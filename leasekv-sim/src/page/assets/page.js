@@ -3,11 +3,12 @@
   const data = JSON.parse(document.getElementById("data").textContent);
   const model = L.model(data);
   const { messages, attempts, end } = model;
-  const { el } = L;
+  const { el, plural } = L;
   const config = data.start.config ?? {};
   const live = el("p", { class: "sr", "aria-live": "polite", id: "live" });
   const say = (text) => { live.textContent = text; };
-  const state = { selected: null, lane: null, followed: null };
+  const selection = L.selection(model, drawSelection);
+  const { state } = selection;
 
   const canvas = el("canvas", {
     id: "diagram", tabindex: "0", role: "application", "aria-describedby": "keys",
@@ -22,21 +23,24 @@
   const where = el("span", { id: "where", class: "soft" });
   const shownCount = el("span", { id: "shown", class: "soft" });
 
+  // Scrolls the page to the diagram, because the link that has changed it may be far away.
+  const reveal = () => canvas.parentElement.scrollIntoView({ block: "nearest" });
   const goTo = (event) => {
+    selection.clear(event.time);
     diagram.fit(event.from, event.to);
-    diagram.mark(event.time);
     say(`${event.text} at ${L.seconds(event.time)}`);
     if (event.kind === "election") showLane(event.replica, event.time);
     else if (event.fault?.replica) showLane(model.number.get(event.fault.replica), event.time, true);
     else showOverview(event);
+    reveal();
   };
-  const diagram = L.diagram(model, canvas, {
+  const diagram = L.diagram(model, selection, canvas, {
     moved: () => {
       const { from, to } = diagram.view;
       where.textContent = `${L.seconds(from, to - from)} – ${L.seconds(to, to - from)} (${L.duration(to - from)})`;
       plots?.redraw();
     },
-    painted: (shown) => { shownCount.textContent = `${shown} of ${model.total} messages in view`; },
+    painted: (shown) => { shownCount.textContent = `${shown} of ${plural(model.total, "message")} in view`; },
     hovered: (n, event, time, lane) => hover(n, event, time, lane),
     messageClicked: (n) => showMessage(n),
     laneClicked: (replica, time) => showLane(replica, time),
@@ -45,17 +49,21 @@
   const plots = L.plots(model, {
     view: () => diagram.view,
     setView: (from, to) => diagram.setView(from, to),
-    follow: (attempt) => followAttempts(model.requests.get(attempts.request[attempt]).attempts, true),
+    follow: (attempt) => followAttempts(model.requests.get(attempts.request[attempt]).attempts),
   });
 
   const goToTime = (time, replica) => {
+    selection.clear(time);
     if (time < diagram.view.from || time > diagram.view.to || diagram.view.to - diagram.view.from > 2e9) diagram.fit(time - 5e7, time + 5e7);
     if (replica >= 0) showLane(replica, time);
-    else diagram.mark(time);
+    else showOverview();
   };
   const code = L.code(model, { goToTime });
   const words = L.causes(model, {
-    goToTime,
+    goToTime: (time, replica) => {
+      goToTime(time, replica);
+      reveal();
+    },
     followRequest: (id) => followAttempts(model.requests.get(id).attempts),
     messageLink: (n, text) => messageLink(n, text),
     lineLink: code.lineLink,
@@ -66,12 +74,27 @@
       code.focus();
     }),
   });
-  const { story, verdict, metrics, whoLed } = L.story(model, plots, words, { goTo, followAttempts, showAround });
+  const { story, verdict, metrics, whoLed } = L.story(model, plots, words, {
+    goTo,
+    followAttempts,
+    showAround: (time) => {
+      showAround(time);
+      showOverview();
+      reveal();
+    },
+  });
 
-  // Replaces the contents of the details panel.
+  // Replaces the contents of the details panel. If the focus was in it, it goes to the button that has taken the place
+  // of the focused one, or else to the way back, so that the keyboard keeps working.
   const fill = (title, ...content) => {
-    panel.replaceChildren(el("h2", {}, title), ...content.flat(Infinity).filter((part) => part));
+    const focused = panel.contains(document.activeElement) ? document.activeElement : null;
+    const isStep = state.followed && (state.selected !== null || state.lane);
+    const back = isStep ? el("button", { id: "back", class: "link", onclick: backToFollowed }, `◂ ${state.followed.title}`) : null;
+    panel.replaceChildren(el("h2", {}, title), ...[back && el("p", {}, back), content].flat(Infinity).filter((part) => part));
     panel.scrollTop = 0;
+    if (!focused) return;
+    const same = [...panel.querySelectorAll("button")].find((it) => it.textContent === focused.textContent);
+    (same ?? back ?? panel).focus({ preventScroll: true });
   };
   const rows = (pairs) => el("table", { class: "facts" }, el("tbody", {}, pairs.filter(Boolean).map(([key, ...value]) => el(
     "tr", {}, el("th", { scope: "row" }, key), el("td", {}, value)))));
@@ -83,7 +106,7 @@
     const items = Object.entries(change).map(([key, value]) => {
       if (key === "log") {
         const cut = before.log.length - value.from + 1;
-        return `log: ${cut > 0 ? `${cut} entries from ${value.from} on go; ` : ""}${value.entries.length
+        return `log: ${cut > 0 ? `${plural(cut, "entry", "entries")} from ${value.from} on ${cut === 1 ? "goes" : "go"}; ` : ""}${value.entries.length
           ? value.entries.map((entry, offset) => `[${value.from + offset}] ${entryText(entry)}`).join(", ") : "none come"}`;
       }
       if (key === "lease_until_ns") {
@@ -98,10 +121,7 @@
   const summary = (n) => `${data.kinds[messages.kind[n]]} ${model.name(messages.from[n])} → ${model.name(messages.to[n])}`;
 
   function showMessage(n, bring = false) {
-    state.selected = n;
-    state.lane = null;
-    diagram.select(n);
-    diagram.mark(null);
+    selection.selectMessage(n);
     if (bring) bringIntoView(n);
     const effects = model.effectsOf(n);
     const attempt = messages.attempt[n];
@@ -140,7 +160,7 @@
     say(`Message ${n}: ${summary(n)}, ${FATE_TEXTS[messages.fate[n]]}`);
   }
   function showBand(band) {
-    diagram.select(null);
+    selection.mark(null);
     fill(words.bandTitle(band), code.section && [el("h3", {}, "The first of them"), code.ofMessage(band.first)], rows(words.bandFacts(band)));
     say(words.bandTitle(band));
   }
@@ -158,10 +178,7 @@
   function showLane(replica, at, before = false) {
     // Clamp the time, because states are known only between the start and the end of the run.
     const time = Math.min(Math.max(at, 0), end);
-    state.lane = { replica, time };
-    state.selected = null;
-    diagram.select(null);
-    diagram.mark(time);
+    selection.selectLane(replica, time);
     const told = model.stateAt(replica, time, before);
     const life = model.lives[replica];
     const paused = life.pauses.some(([from, to]) => from <= time && time < to);
@@ -183,9 +200,10 @@
         ["state", alive], ["role", told.role], ["term", String(told.term)],
         ["vote", told.vote === "FFFF" ? "none" : told.vote],
         ["leader", told.leader === "FFFF" ? "unknown" : told.leader],
-        ["log", `${told.log.length} entries, ${uncommitted} not known as committed`],
+        ["log", `${plural(told.log.length, "entry", "entries")}, ${uncommitted} not known as committed`],
         ["commit", String(told.commit)], ["lease", lease],
-        ["queue", `${told.waiting} requests wait outside of the log, ${told.owed} puts that it added to the log are not applied yet`],
+        ["queue", `${plural(told.waiting, "request waits", "requests wait")} outside of the log, `
+          + `${plural(told.owed, "put")} that it added to the log ${told.owed === 1 ? "is" : "are"} not applied yet`],
       ]),
       code.ofLane(replica, time),
       el("h3", {}, "Log tail"),
@@ -203,71 +221,92 @@
       words.printedAt(replica, time));
     say(`${id}: ${alive}, ${told.role}, term ${told.term}, commit ${told.commit}`);
   }
+  const keepInView = (time) => {
+    const { from, to } = diagram.view;
+    if (time < from || time > to) diagram.setView(time - (to - from) / 2, time + (to - from) / 2);
+  };
   const step = (replica, time, by) => {
     const list = model.times[replica];
     const place = by > 0 ? model.firstAtLeast(list, time + 1) : model.firstAtLeast(list, time) - 1;
     if (list[place] !== undefined) {
       showLane(replica, list[place]);
-      const { from, to } = diagram.view;
-      if (list[place] < from || list[place] > to) diagram.setView(list[place] - (to - from) / 2, list[place] + (to - from) / 2);
+      keepInView(list[place]);
     }
   };
 
-  function followAttempts(list, bring = true) {
+  // Follows the requests of some attempts. `query` is the text in the search box that stands for them. With `bring`,
+  // the page moves to them.
+  function followAttempts(list, { bring = true, only = false, query } = {}) {
+    if (!list.length) return;
     const { steps, messages: set } = model.follow(list);
+    const requests = [...new Set(list.map(requestOf))].sort((a, b) => a.made - b.made);
     // If a request never completed, extend its timeline to the end of the run, to show that nothing more happened.
-    const isOpen = list.some((attempt) => requestOf(attempt).done === null);
-    if (isOpen && steps.length) steps.push({ time: end, text: "not completed when the run ended", kind: "removed" });
-    state.followed = { attempts: list, steps };
-    diagram.follow(set);
-    diagram.select(null);
-    diagram.mark(null);
-    code.clear();
-    if (!steps.length) return;
-    const times = steps.flatMap((s) => [s.time, s.message === undefined ? s.time : model.finish[s.message]]);
-    // Zoom to the time from the request until the client got its answer. Leave out later steps, because followers may
-    // learn of the commit much later, with the next append.
-    const dones = list.map((a) => requestOf(a).done);
-    const last = dones.every((done) => done !== null) ? Math.max(...dones) : Math.max(...times);
-    const begin = Math.min(...times);
-    if (bring) diagram.fit(begin, Math.min(Math.max(last, begin + 1e4), begin + 10e9));
-    const ids = [...new Set(list.map((a) => attempts.request[a]))];
-    const first = list[0];
-    const title = ids.length === 1 ? `Request #${ids[0]}` : `${ids.length} requests`;
-    const request = requestOf(first);
-    const MOST = 400;
-    let before = steps[0].time;
-    fill(title,
-      rows([
-        ["client", model.name(attempts.client[first])],
-        ["operation", attempts.put[first] ? "put" : "get"],
-        ["key", attempts.key[first]],
-        attempts.put[first] && ["value", attempts.value[first]],
-        ["attempts", `${list.length}: `, list.slice(0, 6).map((a) => `${attempts.mid[a]} `), list.length > 6 ? "…" : null],
-        ids.length === 1 && ["took", request.done === null ? "not completed" : L.duration(request.done - request.made)],
-      ]),
-      el("p", {}, el("button", { id: "unfollow", onclick: unfollow }, "Stop following")),
-      el("ol", { class: "steps" }, steps.slice(0, MOST).map((s) => {
-        const delta = s.time - before;
-        before = s.time;
-        return el("li", { class: s.kind }, el("span", { class: "delta" }, `+${L.duration(delta)}`),
-          s.message === undefined && s.replica === undefined ? el("span", {}, s.text)
-            : el("button", { class: "link", onclick: () => (s.message === undefined ? showStep(s) : showMessage(s.message)) }, s.text));
-      })),
-      steps.length > MOST ? el("p", {}, `and ${steps.length - MOST} more steps`) : null);
-    say(`${title}: ${steps.length} steps`);
+    if (requests.some((it) => it.done === null)) steps.push({ time: end, text: "not completed when the run ended", kind: "removed" });
+    const isSingle = requests.length === 1;
+    const title = isSingle ? `Request #${requests[0].id}` : `${requests.length} requests`;
+    selection.follow({ attempts: list, requests, steps, messages: set, only, title, query: query ?? (isSingle ? `#${requests[0].id}` : "") });
+    search.value = state.followed.query;
+    found.textContent = "";
+    showFollowed();
+    if (!bring) return;
+    // Zoom to the time from each request until its client got the answer, but for at most 10 s each. Leave out later
+    // steps, because followers may learn of the commit much later, with the next append.
+    const until = (request) => Math.min(Math.max(request.done ?? end, request.made + 1e4), request.made + 10e9);
+    diagram.fit(requests[0].made, requests.reduce((last, it) => Math.max(last, until(it)), 0));
+    reveal();
   }
-  const showStep = (s) => showLane(s.replica, s.time);
+  // Shows the followed requests and their steps in the details.
+  function showFollowed() {
+    const { attempts: list, requests, steps, title } = state.followed;
+    const [MOST_REQUESTS, MOST_STEPS] = [100, 400];
+    const isSingle = requests.length === 1;
+    const operation = (attempt) => (attempts.put[attempt] ? "put" : "get");
+    const took = (request) => (request.done === null ? "not completed" : L.duration(request.done - request.made));
+    const facts = ([first]) => rows([
+      ["client", model.name(attempts.client[first])],
+      ["operation", operation(first)],
+      ["key", attempts.key[first]],
+      attempts.put[first] && ["value", attempts.value[first]],
+      ["attempts", `${list.length}: `, list.slice(0, 6).map((a) => `${attempts.mid[a]} `), list.length > 6 ? "…" : null],
+      ["took", took(requests[0])],
+    ]);
+    const requestItem = (request) => {
+      const [first] = request.attempts;
+      return el("li", {}, el("button", { class: "link", onclick: () => followAttempts(request.attempts, { only: state.followed.only }) }, `#${request.id}`),
+        ` ${operation(first)} by ${model.name(attempts.client[first])} at ${L.seconds(request.made)}: ${took(request)}`,
+        el("div", { class: "value soft" }, attempts.key[first], attempts.put[first] ? ` = ${attempts.value[first]}` : null));
+    };
+    const stepItem = (s, at) => {
+      const text = isSingle || s.request === undefined ? s.text : `#${s.request} ${s.text}`;
+      return el("li", { class: s.kind }, el("span", { class: "delta" }, `+${L.duration(s.time - (steps[at - 1] ?? s).time)}`),
+        s.message === undefined && s.replica === undefined ? el("span", {}, text) : el("button", { class: "link", onclick: () => showStep(s) }, text));
+    };
+    const more = (all, most, thing) => (all.length > most ? el("p", {}, `and ${plural(all.length - most, `more ${thing}`)}`) : null);
+    code.clear();
+    fill(title, isSingle ? facts(list) : el("ul", { class: "requests" }, requests.slice(0, MOST_REQUESTS).map(requestItem)),
+      more(requests, MOST_REQUESTS, "request"),
+      el("ol", { class: "steps" }, steps.slice(0, MOST_STEPS).map(stepItem)), more(steps, MOST_STEPS, "step"));
+    say(`${title}: ${plural(steps.length, "step")}`);
+  }
+  const showStep = (s) => {
+    if (s.message === undefined) showLane(s.replica, s.time);
+    else showMessage(s.message);
+    keepInView(s.time);
+  };
+  // Returns from a message or a replica to the followed requests. If it was one of their steps, that gets the focus.
+  function backToFollowed() {
+    const { selected, lane, followed } = state;
+    const at = followed.steps.findIndex((s) => (lane ? s.replica === lane.replica && s.time === lane.time : s.message === selected));
+    selection.mark(null);
+    showFollowed();
+    (panel.querySelectorAll(".steps li")[at]?.querySelector("button") ?? panel).focus();
+  }
   function unfollow() {
-    state.followed = null;
-    diagram.follow(null);
-    search.value = "";
+    selection.clear();
     showOverview();
   }
 
   function showOverview(event) {
-    state.selected = null;
-    diagram.select(null);
     code.clear();
     fill(event ? event.text : "Details",
       event ? rows([["at", L.seconds(event.time, 1)], ["shown", `${L.seconds(event.from, 1)} – ${L.seconds(event.to, 1)}`]]) : null,
@@ -335,59 +374,73 @@
   const counts = data.kinds.map(() => 0);
   messages.kind.forEach((kind) => { counts[kind] += 1; });
   model.bands.forEach((band) => { counts[band.kind] += band.count - 2; });
-  const kindFilter = data.kinds.map((kind, index) => {
-    const box = el("input", { type: "checkbox", checked: true, onchange: () => {
-      if (box.checked) diagram.filter.kinds.delete(index);
-      else diagram.filter.kinds.add(index);
-      diagram.refilter();
-    } });
-    box.dataset.kind = kind;
-    return el("label", { class: "chip" }, box, swatch(kind), `${kind} `, el("small", {}, String(counts[index])));
-  });
-  const replicaFilter = Array.from({ length: model.replicas }, (_, replica) => {
-    const box = el("input", { type: "checkbox", onchange: () => {
-      if (box.checked) diagram.filter.replicas.add(replica);
-      else diagram.filter.replicas.delete(replica);
-      diagram.refilter();
-    } });
-    box.dataset.replica = model.name(replica);
-    return el("label", { class: "chip" }, box, model.name(replica));
-  });
-  const clientFilter = el("select", { id: "client", onchange: () => {
-    diagram.filter.client = Number(clientFilter.value);
-    diagram.refilter();
-  } }, el("option", { value: "-1" }, "all clients"),
-  data.parties.slice(model.replicas).map((id, index) => el("option", { value: String(model.replicas + index) }, id)));
+  const toggled = (list, item) => (list.includes(item) ? list.filter((it) => it !== item) : [...list, item].sort((a, b) => a - b));
+  const kindBoxes = data.kinds.map((kind, index) => el("input", {
+    type: "checkbox", "data-kind": kind, onchange: () => selection.setFilter({ kinds: toggled(state.filter.kinds, index) }),
+  }));
+  const kindFilter = data.kinds.map((kind, index) => el(
+    "label", { class: "chip" }, kindBoxes[index], swatch(kind), `${kind} `, el("small", {}, String(counts[index]))));
+  const replicaBoxes = Array.from({ length: model.replicas }, (_, replica) => el("input", {
+    type: "checkbox", "data-replica": model.name(replica), onchange: () => selection.setFilter({ replicas: toggled(state.filter.replicas, replica) }),
+  }));
+  const replicaFilter = replicaBoxes.map((box, replica) => el("label", { class: "chip" }, box, model.name(replica)));
+  const clientFilter = el("select", { id: "client", onchange: () => selection.setFilter({ client: Number(clientFilter.value) }) },
+    el("option", { value: "-1" }, "all clients"),
+    data.parties.slice(model.replicas).map((id, index) => el("option", { value: String(model.replicas + index) }, id)));
   const search = el("input", { id: "search", type: "search", placeholder: "MID, key, #request or output", size: "18", autocomplete: "off" });
   const found = el("span", { class: "soft", id: "found", role: "status" });
-  const wanted = () => {
-    const list = model.find(search.value);
-    const lines = list.length ? [] : model.linesWith(search.value);
-    found.textContent = search.value.trim() === "" ? "" : list.length ? `${list.length} attempts`
-      : lines.length ? `${lines.length} ${lines.length === 1 ? "line" : "lines"} of output` : "no match";
-    if (lines.length) fill(`“${search.value.trim()}” in what replicas printed`, words.lineList(lines));
-    return list;
+  // Follows what the search box names. If it is empty, that is what is being followed. A text that names no request
+  // leaves the diagram as it is.
+  const followSearch = (only) => {
+    const query = search.value.trim();
+    const list = query ? model.find(query) : state.followed?.attempts ?? [];
+    const lines = list.length ? [] : model.linesWith(query);
+    followAttempts(list, { only, query: query || undefined });
+    found.textContent = list.length ? plural(list.length, "attempt") : lines.length ? `${plural(lines.length, "line")} of output`
+      : query ? "no match" : "enter a request";
+    if (lines.length) fill(`“${query}” in what replicas printed`, words.lineList(lines));
   };
+  const followButton = el("button", { type: "submit", id: "follow" }, "Follow");
+  const onlyButton = el("button", { type: "button", id: "only", onclick: () => followSearch(true) }, "Show only");
   const followForm = el("form", { class: "follow", onsubmit: (event) => {
     event.preventDefault();
-    const list = wanted();
-    if (list.length) followAttempts(list);
-  } }, el("label", { for: "search" }, "Request "), search, " ",
-  el("button", { type: "submit", id: "follow" }, "Follow"), " ",
-  el("button", { type: "button", id: "only", onclick: () => {
-    const list = wanted();
-    diagram.filter.attempts = search.value.trim() === "" ? null : new Set(list);
-    diagram.refilter();
-  } }, "Show only"), " ", found);
+    followSearch(false);
+  } }, el("label", { for: "search" }, "Request "), search, " ", followButton, " ", onlyButton, " ", found);
   const reset = el("button", { id: "reset", onclick: () => {
-    document.querySelectorAll(".filters input[type=checkbox]").forEach((box) => { box.checked = box.dataset.kind !== undefined; });
-    clientFilter.value = "-1";
+    selection.resetFilter();
+    if (state.followed) unfollow();
+    clearSearch();
+  } }, "Reset");
+  const clearSearch = () => {
     search.value = "";
     found.textContent = "";
-    Object.assign(diagram.filter, { kinds: new Set(), replicas: new Set(), client: -1, attempts: null });
-    if (state.followed) unfollow();
-    diagram.refilter();
-  } }, "Reset");
+  };
+
+  // The line above the diagram, which says why messages are faint or missing, and has the buttons that end it.
+  const showing = el("div", { id: "showing", class: "row" });
+  const endButton = (id, text, act) => el("button", { id, onclick: () => {
+    act();
+    canvas.focus({ preventScroll: true });
+  } }, text);
+  function drawSelection() {
+    const { filter: { kinds, replicas, client }, followed } = state;
+    diagram.refresh();
+    kindBoxes.forEach((box, kind) => { box.checked = !kinds.includes(kind); });
+    replicaBoxes.forEach((box, replica) => { box.checked = replicas.includes(replica); });
+    clientFilter.value = String(client);
+    followButton.setAttribute("aria-pressed", String(followed?.only === false));
+    onlyButton.setAttribute("aria-pressed", String(followed?.only === true));
+    // The search box names the followed requests, so it is emptied when following ends.
+    if (!followed && showing.querySelector("#unfollow")) clearSearch();
+    const filters = [kinds.length && `without ${kinds.map((it) => data.kinds[it]).join(", ")}`,
+      replicas.length && `only from or to ${replicas.map(model.name).join(", ")}`, client >= 0 && `only of client ${model.name(client)}`].filter(Boolean);
+    const parts = [
+      followed && el("span", { class: "active" }, el("button", { class: "link", onclick: backToFollowed }, followed.title),
+        `: all other messages are ${followed.only ? "hidden" : "faint"}. `, endButton("unfollow", "Stop following", unfollow)),
+      filters.length && el("span", { class: "active" }, `Filter: ${filters.join("; ")}. `, endButton("unfilter", "Remove filter", selection.resetFilter)),
+    ].filter(Boolean);
+    showing.replaceChildren(...(parts.length ? parts : [el("span", { class: "soft" }, "No filter, and no request is followed.")]));
+  }
 
   const eventButton = (event) => {
     const mark = { fault: "⚡", election: "♛", violation: "✗" }[event.kind];
@@ -452,7 +505,7 @@
       el("span", { id: "verdict", class: `badge ${tone}` }, word),
       el("h1", {}, config.name ?? "run"),
       el("span", { class: "soft" }, `seed ${data.start.seed} · ${data.start.options?.virtual ? "virtual time" : "real processes"} · `
-        + `${model.replicas} replicas · ${model.requests.size} requests · ${model.total} messages of replicas and clients · ${L.seconds(end, 3e10)}`),
+        + `${plural(model.replicas, "replica")} · ${plural(model.requests.size, "request")} · ${plural(model.total, "message")} of replicas and clients · ${L.seconds(end, 3e10)}`),
       el("button", { id: "theme", "aria-label": "Light or dark", onclick: () => L.theme.toggle() }, "Light / dark")),
     el("main", {},
       code.notice(),
@@ -467,13 +520,14 @@
       el("section", { class: "main" },
         el("div", { class: "stage" },
           el("div", { class: "row tools" }, zoomButtons, where, el("span", { class: "spring" }), followForm),
+          showing,
           el("div", { class: "canvas" }, canvas, tip),
           el("div", { class: "filters", role: "group", "aria-label": "filters" },
             el("div", { class: "row kinds", role: "group", "aria-label": "types of messages" }, kindFilter),
             el("div", { class: "row" }, el("span", { class: "group", role: "group", "aria-label": "replicas" }, replicaFilter),
               clientFilter, reset, el("span", { class: "spring" }), shownCount)),
           el("p", { id: "keys", class: "soft keys" }, "Wheel or + − zoom, drag or ← → pan, Home shows all, N P messages, F follow its request, L replicas’ states, ",
-            code.section && "S to the source and back, ", "Esc clears the selection.")),
+            code.section && "S to the source and back, ", "Esc ends following and the selection.")),
         panel),
       code.section,
       untold.slice(1).map(violations.section),
@@ -488,8 +542,10 @@
   plots.overview(overviewCanvas);
   plots.latency(latencyCanvas);
   plots.rate(rateCanvas);
+  drawSelection();
   showOverview();
 
+  panel.addEventListener("keydown", (event) => { if (event.key === "Escape") unfollow(); });
   canvas.addEventListener("keydown", (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const keys = {
@@ -500,7 +556,7 @@
       n: () => next(1), p: () => next(-1), N: () => next(1), P: () => next(-1),
       l: () => nextLane(1), L: () => nextLane(-1), f: followSelected, F: followSelected,
       s: code.focus, S: code.focus,
-      Escape: () => (state.followed ? unfollow() : showOverview()),
+      Escape: unfollow,
     };
     if (keys[event.key]) {
       event.preventDefault();
@@ -547,7 +603,7 @@
     let half = 1e9;
     while (half > 1e6 && arrows(half) > MOST_ARROWS) half /= 2;
     diagram.setView(Math.max(time - half, 0), Math.min(time + half, end));
-    diagram.mark(time);
+    selection.clear(time);
   }
   // A failed run opens at the time of its `When:` line. A broken invariant takes priority there, too.
   const first = violationEvents[0];
@@ -564,13 +620,13 @@
     showLane(words.crash.replica, (words.crash.isHang ? code.endOf(words.crash.replica)?.time : null) ?? words.crash.time);
   } else if (first && when === undefined) {
     diagram.fit(first.from, first.to);
-    diagram.mark(first.time);
-    if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), false);
+    if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), { bring: false });
+    selection.mark(first.time);
   } else if (first && involved.length && words.isStory) {
     // A wrong value begins with a put. Show it together with the get; all other messages fade.
     diagram.fit(Math.min(words.began, first.from), Math.max(when, first.to));
-    followAttempts(involved, false);
-    diagram.mark(when);
+    followAttempts(involved, { bring: false });
+    selection.mark(when);
   } else if (standstill && hasFailed) {
     showAround(standstill.from);
   } else if (when !== undefined) {

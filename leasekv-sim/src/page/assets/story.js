@@ -2,10 +2,9 @@
 // text call `hooks` to move the diagram.
 L.story = (model, plots, told, hooks) => {
   const { data, end } = model;
-  const { el } = L;
+  const { el, plural } = L;
   const results = data.end.results ?? {};
 
-  const plural = (count, thing) => `${count} ${thing}${count === 1 ? "" : "s"}`;
   const requestCount = (requests) => `${plural(requests.length, "request")} ${requests.length === 1 ? "was" : "were"}`;
   const list = (items) => (items.length > 1 ? `${items.slice(0, -1).join(", ")} and ${items.at(-1)}` : items[0] ?? "");
   const story = () => {
@@ -26,9 +25,9 @@ L.story = (model, plots, told, hooks) => {
     } else if (!data.violations.length) {
       const texts = told.causes.flatMap((cause) => [cause.text, ...(cause.evidence ?? []).map((it) => it.text)]);
       const known = (error) => texts.includes(error.trim()) || /^replica \w+ (died|counts as (dead|died)|is closed)|incorrect messages or values:$/.test(error);
-      (results.errors ?? []).filter((error) => !known(error)).forEach((error) => lines.push(el("li", { class: "bad" }, `✗ ${error}`)));
+      (results.errors ?? []).filter((error) => !known(error)).forEach((error) => lines.push(el("li", { class: "bad" }, L.quoted(`✗ ${error}`))));
     }
-    (results.warnings ?? []).forEach((warning) => lines.push(el("li", { class: "bad" }, `! ${warning}`)));
+    (results.warnings ?? []).forEach((warning) => lines.push(el("li", { class: "bad" }, L.quoted(`! ${warning}`))));
     if (results.jobs > 1) lines.push(el("li", {}, `${results.jobs} runs at a time: they share the machine, which affects these times.`));
     const goToKill = (kill) => go(model.events.find((e) => e.fault === kill));
     const stalls = [...model.standstills].sort((a, b) => b.to - b.from - (a.to - a.from)).slice(0, 3);
@@ -45,7 +44,7 @@ L.story = (model, plots, told, hooks) => {
     const longest = [...plots.slow].sort((a, b) => (b.done ?? Infinity) - b.made - ((a.done ?? Infinity) - a.made));
     const never = longest.filter((request) => request.done === null);
     const late = longest.filter((request) => request.done !== null);
-    const link = (request) => el("button", { class: "link", onclick: () => hooks.followAttempts(request.attempts, true) }, `#${request.id}`);
+    const link = (request) => el("button", { class: "link", onclick: () => hooks.followAttempts(request.attempts) }, `#${request.id}`);
     const links = (requests) => [...requests.slice(0, 5).flatMap((request) => [link(request), " "]),
       requests.length > 5 ? `and ${requests.length - 5} more` : null];
     const lacking = model.messageGaps.length ? "without an ok among the kept messages" : "never completed";

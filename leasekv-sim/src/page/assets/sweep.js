@@ -2,7 +2,7 @@
 // worst seeds and the failed runs, each with a command that reproduces it.
 (() => {
   const data = JSON.parse(document.getElementById("data").textContent);
-  const { el } = L;
+  const { el, plural } = L;
   const SVG = "http://www.w3.org/2000/svg";
   const svg = (name, attributes, ...children) => {
     const element = document.createElementNS(SVG, name);
@@ -10,12 +10,13 @@
     element.append(...children.flat().filter((child) => child !== null));
     return element;
   };
+  const [WHOLE, LARGE, SMALL] = [{ maximumFractionDigits: 0 }, { maximumSignificantDigits: 5 }, { maximumSignificantDigits: 4 }]
+    .map((digits) => new Intl.NumberFormat("en", { useGrouping: false, ...digits }));
   const number = (value, unit) => {
     if (value === null || value === undefined) return "–";
-    const text = Number.isInteger(value) ? String(value) : value.toPrecision(Math.abs(value) >= 100 ? 5 : 4).replace(/\.?0+$/, "");
+    const text = (value >= 1e4 ? WHOLE : value >= 100 ? LARGE : SMALL).format(value);
     return unit ? `${text} ${unit}` : text;
   };
-  const plural = (count, thing) => `${count} ${thing}${count === 1 ? "" : "s"}`;
   const total = data.sweeps.reduce((sum, sweep) => sum + sweep.seeds, 0);
   const passed = data.sweeps.reduce((sum, sweep) => sum + sweep.passed, 0);
   const excused = data.sweeps.reduce((sum, sweep) => sum + sweep.excused, 0);
@@ -38,12 +39,15 @@
     return [el("code", {}, command), " ", button];
   };
 
+  // A tier needs a value below its threshold, and no value is below 0.
+  const isOffered = (threshold) => threshold > 0;
+
   // Draws a histogram with a line for each threshold. The axis is logarithmic if the values span a wide range.
   const histogram = ({ values: spread, thresholds, unit, name }) => {
     const [width, height, left, right, top] = [560, 162, 14, 14, 42];
     const bottom = height - 22;
     const list = spread.sorted;
-    const limits = (thresholds ?? []).map((value, tier) => ({ value, tier }));
+    const limits = (thresholds ?? []).map((value, tier) => ({ value, tier })).filter(({ value }) => isOffered(value));
     const inside = [...list, ...limits.filter(({ value }) => value < list.at(-1) * 4).map(({ value }) => value)];
     let [least, most] = [Math.min(...inside), Math.max(...inside)];
     const log = least > 0 && most / least > 50;
@@ -133,11 +137,12 @@
     const { name, unit, values, worst, thresholds, tiers } = one;
     if (!values.count) return null;
     const facts = [["least", values.sorted[0]], ["median", values.median], ["p99", values.p99], ["greatest", values.sorted.at(-1)]];
+    const limit = (threshold) => (threshold === undefined ? "" : isOffered(threshold) ? number(threshold, unit) : "not offered");
     return el("figure", {}, el("figcaption", {}, title(name) + shared(unit)), histogram(one),
       el("p", { class: "soft" }, `${plural(values.count, "value")}: `, facts.map(([key, value]) => `${key} ${number(value, unit)}`).join(" · ")),
       tiers ? el("table", { class: "numbers" }, el("thead", {}, el("tr", {}, ["tier", "below", "runs"].map((text) => el("th", { scope: "col" }, text)))),
-        el("tbody", {}, ["bonus", "full credit", "partial credit", "none"].map((text, index) => el("tr", {},
-          el("th", { scope: "row" }, text), el("td", {}, index < 3 ? number(thresholds[index], unit) : ""), el("td", {}, String(tiers[index])))))) : null,
+        el("tbody", {}, ["bonus", "full credit", "partial credit", "no credit"].map((text, index) => el("tr", {},
+          el("th", { scope: "row" }, text), el("td", {}, limit(thresholds[index])), el("td", {}, String(tiers[index])))))) : null,
       worst.length && worst[0].value > values.sorted[0] ? el("details", {}, el("summary", {}, "Worst seeds"), el("table", { class: "worst" }, el("tbody", {}, worst.map(
         ({ seed, value, command }) => el("tr", {}, el("th", { scope: "row" }, `seed ${seed}`), el("td", {}, number(value, unit)), el("td", {}, copy(command))))))) : null);
   };
@@ -145,9 +150,10 @@
   const SHOWN = 3;
   const listed = (list) => el("ul", {}, list.map(({ seed, kind, text, incomplete, command }) => el("li", {},
     el("b", { class: "bad" }, kind === "violation" ? "✗ violation" : "failed"), ` with seed ${seed}${incomplete ? " (incomplete)" : ""}: `,
-    el("p", { class: "why" }, el("b", {}, "Why: "), text), el("p", {}, copy(command)))));
+    el("p", { class: "why" }, el("b", {}, "Why: "), L.quoted(text)), el("p", {}, copy(command)))));
   const failures = (sweep) => (sweep.failures.length ? el("div", { class: sweep.violations ? "violation" : "" },
     el("h3", { class: "bad" }, `${plural(sweep.violations, "violation")}, ${plural(sweep.failed - sweep.violations, "other failed run")}`),
+    el("p", { class: "soft" }, "A failed run earns no credit, whatever its figures."),
     listed(sweep.failures.slice(0, SHOWN)),
     sweep.failures.length > SHOWN ? el("details", {}, el("summary", {}, `${sweep.failures.length - SHOWN} more`),
       listed(sweep.failures.slice(SHOWN))) : null,

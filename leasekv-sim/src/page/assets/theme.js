@@ -108,6 +108,12 @@ L.legible = (text) => String(text).replace(/(?![\t\n]|\p{Join_Control})[\p{Cc}\p
   return `\\${letter}${digits.padStart(length, "0")}`;
 });
 
+// Sets what a text quotes in backticks as code. `plain` may add links to the other parts.
+L.quoted = (text, plain = (part) => part) => L.legible(text).split(/(`[^`]*`)/)
+  .map((part, index) => (index % 2 ? L.el("code", {}, part.slice(1, -1)) : plain(part)));
+
+L.plural = (count, one, many = `${one}s`) => `${count} ${count === 1 ? one : many}`;
+
 // Formats nanoseconds as seconds. The shorter the displayed `span`, the more decimals.
 L.seconds = (time, span = 1e9) => {
   const digits = span >= 2e10 ? 1 : span >= 2e8 ? 3 : span >= 2e6 ? 5 : 6;

@@ -3,7 +3,7 @@
 // A point in a replica's life is `{ order }`, just before the send or read with that number, or else `{ time }`.
 // `hooks.placeLink(stack)` and `hooks.timeLink(replica, time, stack)` make the links to a change.
 L.variables = (all, hooks) => {
-  const { el } = L;
+  const { el, plural } = L;
   const DICT = "{}";
   // A list or dict whose text is longer than this gets a line for each item.
   const SHORT = 70;
@@ -57,7 +57,6 @@ L.variables = (all, hooks) => {
     if (kind === "set" && !text) return "set()";
     return kind === DICT || kind === "set" ? `{${text}}` : `${kind}([${text}])`;
   };
-  const plural = (count, thing) => `${count} ${thing}${count === 1 ? "" : "s"}`;
   const heading = ({ kind, items, isPartial }) => (kind === DICT
     ? `dict, ${isPartial ? "at least " : ""}${plural(items.size, "item")}` : `${kind}, ${plural(items.length, "item")}`);
   const brief = (value) => (value === null ? "not set" : oneLine(value) ?? heading(value));
@@ -161,12 +160,22 @@ L.variables = (all, hooks) => {
         el("td", { class: "soft", colspan: "2" }, "changed too often; this page has it only around the failure"));
     }
     const history = el("tr", { class: "history", hidden: true });
+    // Lists the last `count` changes, the latest first. A button adds more.
+    const drawHistory = (count) => {
+      const hidden = Math.max(row.count - count, 0);
+      const more = el("button", { class: "link", onclick: () => {
+        drawHistory(count + MORE_ITEMS);
+        history.querySelectorAll("li")[count].querySelector("button").focus();
+      } }, `and ${plural(hidden, "earlier change")}`);
+      const rest = hidden ? more : row.variable.is_cut ? "earlier changes are not on this page" : null;
+      history.replaceChildren(el("td", { colspan: "3" }, el("ul", { class: "items" },
+        changes.slice(hidden, row.count).reverse().map((change) => el("li", {}, changeLinks(replica, change), " ", editText(change[3]))),
+        rest && el("li", { class: "soft" }, rest))));
+    };
     const toggle = el("button", { class: "link", "aria-expanded": "false", title: "Earlier changes", onclick: () => {
       history.hidden = !history.hidden;
       toggle.setAttribute("aria-expanded", String(!history.hidden));
-      const last = changes.slice(Math.max(row.count - MOST_CHANGES, 0), row.count).reverse();
-      history.replaceChildren(el("td", { colspan: "3" }, el("ul", { class: "items" },
-        last.map((change) => el("li", {}, changeLinks(replica, change), " ", editText(change[3]))))));
+      drawHistory(MOST_CHANGES);
     } }, name);
     const recent = changes.slice(row.isChanged ? Math.max(row.earlier, row.count - 3) : row.count - 1, row.count);
     const distinct = recent.filter((change, index) => change[2] !== recent[index + 1]?.[2]);
