@@ -6,11 +6,7 @@ use std::str::Utf8Error;
 
 use serde::Deserialize;
 
-pub use super::incoming::Incoming;
-use super::quick;
-use super::wire::{
-    WireEntry, WireLogId, WireReceipt, read_entry, read_index, read_log_id, read_receipt, read_term, read_time,
-};
+use super::wire::{ReadEntry, WireLogId, WireReceipt, read_index, read_log_id, read_receipt, read_term, read_time};
 use crate::consensus::message::{
     Append, AppendResponse, Receipt, SnapshotPart, SnapshotResponse, VoteRequest, VoteResponse,
 };
@@ -18,6 +14,23 @@ use crate::consensus::{Body, Incarnation, Index, LogId, Message};
 use crate::id::Id;
 use crate::kv::{AnswerReport, Command, Operation, Request};
 use crate::replica::PeerMessage;
+
+/// The content of a datagram to a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Incoming {
+    Request {
+        /// The replica to which the request is addressed.
+        to: Id,
+        request: Request,
+    },
+    /// A message from another replica.
+    Peer {
+        from: Id,
+        /// The receiver, or [`Id::BROADCAST`] if the message is addressed to all replicas.
+        to: Id,
+        peer_message: PeerMessage,
+    },
+}
 
 #[derive(Debug)]
 pub enum DecodeError {
@@ -86,8 +99,7 @@ struct Datagram<'a> {
     settled: Option<u64>,
     forgotten: Option<u64>,
     previous: Option<WireLogId>,
-    #[serde(borrow)]
-    entries: Option<Vec<WireEntry<'a>>>,
+    entries: Option<Vec<ReadEntry>>,
     commit: Option<u64>,
     response: Option<bool>,
     sent_ns: Option<u64>,
@@ -113,14 +125,10 @@ struct Datagram<'a> {
 pub fn decode(bytes: &[u8]) -> Result<Incoming, DecodeError> {
     // Validate UTF-8 once for the whole datagram. `serde_json` would validate each string separately, which takes three
     // times as long.
-    let text = std::str::from_utf8(bytes).map_err(DecodeError::Text)?;
-    if let Some(incoming) = quick::read(text) {
-        return Ok(incoming);
-    }
-    decode_any(text)
+    decode_any(std::str::from_utf8(bytes).map_err(DecodeError::Text)?)
 }
 
-/// Decodes a datagram with a general JSON parser. This is the slow path, which accepts any key order and whitespace.
+/// Like [`decode`], for a datagram that is known to be UTF-8.
 ///
 /// # Errors
 ///
@@ -141,7 +149,7 @@ pub fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
             let entries = required(datagram.entries.take(), "append", "entries")?;
             Ok(Body::Append(Append {
                 previous: datagram.log_id(datagram.previous, "append", "previous")?,
-                entries: entries.into_iter().map(read_entry).collect::<Option<_>>().ok_or(DecodeError::Number)?,
+                entries: entries.into_iter().map(|it| it.0).collect::<Option<_>>().ok_or(DecodeError::Number)?,
                 commit: datagram.index(datagram.commit, "append", "commit")?,
                 response_wanted: datagram.response.unwrap_or(true),
                 deferred: datagram.deferred.unwrap_or(false),

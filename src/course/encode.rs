@@ -1,254 +1,195 @@
 //! Encodes a replica's outgoing messages as JSON datagrams.
 //!
-//! The encoder is hand-written, because a general serializer takes four times as long. Do not reorder the keys: the
-//! decoder's fast path (`quick.rs`) relies on their order.
+//! The types here borrow from the message, so encoding allocates nothing. The limits on the sizes of puts and appends
+//! rely on this compact form, and `tests/wire` checks that the largest append fits into a datagram.
 
-use super::wire::write_time;
-use crate::consensus::message::{AppendOutcome, Receipt};
-use crate::consensus::{Body, Entry, LogId, Payload};
+use std::ops::Not;
+
+use serde::{Serialize, Serializer};
+
+use super::wire::{WireLogId, write_entry, write_log_id, write_receipt, write_time};
+use crate::consensus::message::Receipt;
+use crate::consensus::{Body, Entry, Incarnation, Index, LogId, Term};
 use crate::id::Id;
 use crate::kv::{Answer, Command, Outcome};
 use crate::replica::PeerMessage;
 
 /// Encodes the `hello` message of the replica `src`, replacing the content of `buffer`.
 pub fn encode_hello(buffer: &mut Vec<u8>, src: Id) {
-    let mut object = Object::new(buffer, src, Id::BROADCAST, Id::UNKNOWN, "hello");
-    object.end();
+    Datagram { src, dst: Id::BROADCAST, leader: Id::UNKNOWN, r#type: "hello", content: () }.write(buffer);
 }
 
 /// Encodes the answer of the replica `src` to a client, replacing the content of `buffer`.
 pub fn encode_answer(buffer: &mut Vec<u8>, src: Id, answer: &Answer) {
-    let (kind, value) = match &answer.outcome {
+    let (r#type, value) = match &answer.outcome {
         Outcome::Stored => ("ok", None),
-        Outcome::Value(value) => ("ok", Some(value)),
+        Outcome::Value(value) => ("ok", Some(value.as_str())),
         Outcome::Redirect => ("redirect", None),
         Outcome::Fail => ("fail", None),
     };
-    let mut object = Object::new(buffer, src, answer.client, answer.leader, kind);
-    object.text("MID", &answer.mid);
-    if let Some(value) = value {
-        object.text("value", value);
-    }
-    object.end();
+    let content = ToClient { mid: &answer.mid, value };
+    Datagram { src, dst: answer.client, leader: answer.leader, r#type, content }.write(buffer);
 }
 
 /// Encodes a message from the replica `src` to the replica `dst`, replacing the content of `buffer`.
 pub fn encode_peer_message(buffer: &mut Vec<u8>, src: Id, dst: Id, peer_message: &PeerMessage) {
-    let message = &peer_message.message;
-    let mut object = Object::new(buffer, src, dst, message.leader, message.body.name());
-    object.number("term", message.term.0);
-    object.number("life", message.incarnation.0.into());
-    if let Some(report) = peer_message.report {
-        object.number("applied", report.applied.0);
-        object.number("settled", report.settled.0);
-        if report.forgotten.0 > 0 {
-            object.number("forgotten", report.forgotten.0);
-        }
-    }
-    match &message.body {
-        Body::Append(append) => {
-            object.log_id("previous", append.previous);
-            object.number("commit", append.commit.0);
-            object.flag("response", append.response_wanted);
-            object.number("sent_ns", write_time(append.sent_at));
-            if append.deferred {
-                object.flag("deferred", true);
-            }
-            if append.in_doubt {
-                object.flag("in_doubt", true);
-            }
-            if !append.route.is_empty() {
-                object.list("route", &append.route, |buffer, id| write_id(buffer, *id));
-            }
-            object.receipts(&append.receipts);
-            object.list("entries", &append.entries, write_entry);
-        }
-        Body::AppendResponse(response) => {
-            object.number("commit", response.commit.0);
-            object.number("sent_ns", write_time(response.sent_at));
-            object.receipts(&response.receipts);
-        }
-        Body::Snapshot(part) => {
-            object.log_id("last", part.last);
-            object.number("start", part.start);
-            object.number("end", part.end);
-            if let Some(firsts) = &part.whole {
-                object.list("whole", firsts, |buffer, id| write_log_id(buffer, *id));
-            }
-            object.number("sent_ns", write_time(part.sent_at));
-            if part.in_doubt {
-                object.flag("in_doubt", true);
-            }
-            let text = str::from_utf8(&part.items).expect("a store's items are text");
-            object.text("text", text);
-        }
-        Body::SnapshotResponse(response) => {
-            object.log_id("last", response.last);
-            object.number("have", response.have);
-            object.number("sent_ns", write_time(response.sent_at));
-        }
-        Body::PreVote(request) | Body::Vote(request) => {
-            object.log_id("last", request.last);
-            object.flag("suspicion", request.leader_suspected);
-        }
-        Body::PreVoteResponse(response) | Body::VoteResponse(response) => {
-            object.flag("granted", response.granted);
-            object.log_id("last", response.last);
-        }
-        Body::TimeoutNow => {}
-    }
-    object.end();
+    let PeerMessage { message, report } = peer_message;
+    let content = ToPeer {
+        term: message.term,
+        life: message.incarnation,
+        applied: report.map(|it| it.applied),
+        settled: report.map(|it| it.settled),
+        forgotten: report.map(|it| it.forgotten).filter(|&index| index > Index::ZERO),
+        body: WireBody::of(&message.body),
+    };
+    Datagram { src, dst, leader: message.leader, r#type: message.body.name(), content }.write(buffer);
 }
 
-/// A JSON object that is being written.
-struct Object<'a>(&'a mut Vec<u8>);
+/// The keys that the course demands of every message, followed by those of `content`.
+#[derive(Serialize)]
+struct Datagram<T> {
+    src: Id,
+    dst: Id,
+    leader: Id,
+    r#type: &'static str,
+    #[serde(flatten)]
+    content: T,
+}
 
-impl<'a> Object<'a> {
-    fn new(buffer: &'a mut Vec<u8>, src: Id, dst: Id, leader: Id, kind: &str) -> Object<'a> {
+impl<T: Serialize> Datagram<T> {
+    fn write(&self, buffer: &mut Vec<u8>) {
         buffer.clear();
-        buffer.extend_from_slice(b"{\"src\":");
-        write_id(buffer, src);
-        buffer.extend_from_slice(b",\"dst\":");
-        write_id(buffer, dst);
-        buffer.extend_from_slice(b",\"leader\":");
-        write_id(buffer, leader);
-        let mut object = Object(buffer);
-        object.text("type", kind);
-        object
+        serde_json::to_writer(buffer, self).expect("all keys are strings, and writing to memory cannot fail");
     }
+}
 
-    fn end(&mut self) {
-        self.0.push(b'}');
-    }
+#[derive(Serialize)]
+struct ToClient<'a> {
+    #[serde(rename = "MID")]
+    mid: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+}
 
-    fn key(&mut self, key: &str) -> &mut Vec<u8> {
-        self.0.extend_from_slice(b",\"");
-        self.0.extend_from_slice(key.as_bytes());
-        self.0.extend_from_slice(b"\":");
-        self.0
-    }
+#[derive(Serialize)]
+struct ToPeer<'a> {
+    term: Term,
+    life: Incarnation,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    applied: Option<Index>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settled: Option<Index>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forgotten: Option<Index>,
+    #[serde(flatten)]
+    body: WireBody<'a>,
+}
 
-    fn number(&mut self, key: &str, number: u64) {
-        write_number(self.key(key), number);
-    }
+/// The keys that depend on a message's `type`. A pre-vote has those of a vote.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum WireBody<'a> {
+    Append {
+        previous: WireLogId,
+        commit: Index,
+        response: bool,
+        sent_ns: u64,
+        #[serde(skip_serializing_if = "Not::not")]
+        deferred: bool,
+        #[serde(skip_serializing_if = "Not::not")]
+        in_doubt: bool,
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        route: &'a [Id],
+        #[serde(skip_serializing_if = "<[_]>::is_empty", serialize_with = "write_receipts")]
+        receipts: &'a [Receipt],
+        #[serde(serialize_with = "write_entries")]
+        entries: &'a [Entry<Command>],
+    },
+    AppendResponse {
+        commit: Index,
+        sent_ns: u64,
+        #[serde(skip_serializing_if = "<[_]>::is_empty", serialize_with = "write_receipts")]
+        receipts: &'a [Receipt],
+    },
+    Snapshot {
+        last: WireLogId,
+        start: u64,
+        end: u64,
+        #[serde(skip_serializing_if = "Option::is_none", serialize_with = "write_log_ids")]
+        whole: Option<&'a [LogId]>,
+        sent_ns: u64,
+        #[serde(skip_serializing_if = "Not::not")]
+        in_doubt: bool,
+        text: &'a str,
+    },
+    SnapshotResponse {
+        last: WireLogId,
+        have: u64,
+        sent_ns: u64,
+    },
+    Vote {
+        last: WireLogId,
+        suspicion: bool,
+    },
+    VoteResponse {
+        granted: bool,
+        last: WireLogId,
+    },
+    TimeoutNow,
+}
 
-    fn flag(&mut self, key: &str, flag: bool) {
-        let text: &[u8] = if flag { b"true" } else { b"false" };
-        self.key(key).extend_from_slice(text);
-    }
-
-    fn text(&mut self, key: &str, text: &str) {
-        write_text(self.key(key), text);
-    }
-
-    fn log_id(&mut self, key: &str, id: LogId) {
-        write_log_id(self.key(key), id);
-    }
-
-    fn receipts(&mut self, receipts: &[Receipt]) {
-        if !receipts.is_empty() {
-            self.list("receipts", receipts, write_receipt);
-        }
-    }
-
-    fn list<T>(&mut self, key: &str, all: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
-        let buffer = self.key(key);
-        buffer.push(b'[');
-        for (position, one) in all.iter().enumerate() {
-            if position > 0 {
-                buffer.push(b',');
+impl<'a> WireBody<'a> {
+    fn of(body: &'a Body<Command>) -> WireBody<'a> {
+        match body {
+            Body::Append(append) => WireBody::Append {
+                previous: write_log_id(append.previous),
+                commit: append.commit,
+                response: append.response_wanted,
+                sent_ns: write_time(append.sent_at),
+                deferred: append.deferred,
+                in_doubt: append.in_doubt,
+                route: &append.route,
+                receipts: &append.receipts,
+                entries: &append.entries,
+            },
+            Body::AppendResponse(response) => WireBody::AppendResponse {
+                commit: response.commit,
+                sent_ns: write_time(response.sent_at),
+                receipts: &response.receipts,
+            },
+            Body::Snapshot(part) => WireBody::Snapshot {
+                last: write_log_id(part.last),
+                start: part.start,
+                end: part.end,
+                whole: part.whole.as_deref(),
+                sent_ns: write_time(part.sent_at),
+                in_doubt: part.in_doubt,
+                text: str::from_utf8(&part.items).expect("a store's items are text"),
+            },
+            Body::SnapshotResponse(response) => WireBody::SnapshotResponse {
+                last: write_log_id(response.last),
+                have: response.have,
+                sent_ns: write_time(response.sent_at),
+            },
+            Body::PreVote(request) | Body::Vote(request) => {
+                WireBody::Vote { last: write_log_id(request.last), suspicion: request.leader_suspected }
             }
-            write(buffer, one);
-        }
-        buffer.push(b']');
-    }
-}
-
-fn write_entry(buffer: &mut Vec<u8>, entry: &Entry<Command>) {
-    buffer.push(b'[');
-    write_number(buffer, entry.term.0);
-    match &entry.payload {
-        Payload::Configuration(_) => unreachable!("the members of the course are fixed"),
-        Payload::Noop => buffer.extend_from_slice(b",\"noop\"]"),
-        Payload::Command(Command::Put(put)) => {
-            buffer.extend_from_slice(b",{\"put\":{\"key\":");
-            write_text(buffer, &put.key);
-            buffer.extend_from_slice(b",\"value\":");
-            write_text(buffer, &put.value);
-            buffer.extend_from_slice(b",\"client\":");
-            write_id(buffer, put.client);
-            buffer.extend_from_slice(b",\"MID\":");
-            write_text(buffer, &put.mid);
-            buffer.extend_from_slice(b",\"answerer\":");
-            write_id(buffer, put.answerer);
-            buffer.extend_from_slice(b"}}]");
-        }
-        Payload::Command(Command::TakeOver(take_over)) => {
-            buffer.extend_from_slice(b",{\"take_over\":{\"from\":");
-            write_id(buffer, take_over.from);
-            buffer.extend_from_slice(b",\"by\":");
-            write_id(buffer, take_over.by);
-            buffer.extend_from_slice(b",\"after\":");
-            write_number(buffer, take_over.after.0);
-            buffer.extend_from_slice(b"}}]");
+            Body::PreVoteResponse(response) | Body::VoteResponse(response) => {
+                WireBody::VoteResponse { granted: response.granted, last: write_log_id(response.last) }
+            }
+            Body::TimeoutNow => WireBody::TimeoutNow,
         }
     }
 }
 
-fn write_receipt(buffer: &mut Vec<u8>, receipt: &Receipt) {
-    buffer.push(b'[');
-    write_id(buffer, receipt.follower);
-    buffer.push(b',');
-    write_number(buffer, receipt.incarnation.0.into());
-    match receipt.outcome {
-        AppendOutcome::Matched(index) => {
-            buffer.extend_from_slice(b",{\"matched\":");
-            write_number(buffer, index.0);
-            buffer.extend_from_slice(b"}]");
-        }
-        AppendOutcome::Refused { previous, hint } => {
-            buffer.extend_from_slice(b",{\"refused\":{\"previous\":");
-            write_number(buffer, previous.0);
-            buffer.extend_from_slice(b",\"hint\":");
-            write_log_id(buffer, hint);
-            buffer.extend_from_slice(b"}}]");
-        }
-    }
+fn write_entries<S: Serializer>(entries: &[Entry<Command>], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(entries.iter().map(write_entry))
 }
 
-fn write_log_id(buffer: &mut Vec<u8>, id: LogId) {
-    buffer.push(b'[');
-    write_number(buffer, id.index.0);
-    buffer.push(b',');
-    write_number(buffer, id.term.0);
-    buffer.push(b']');
+fn write_receipts<S: Serializer>(receipts: &[Receipt], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(receipts.iter().copied().map(write_receipt))
 }
 
-fn write_id(buffer: &mut Vec<u8>, id: Id) {
-    buffer.push(b'"');
-    buffer.extend_from_slice(&id.digits());
-    buffer.push(b'"');
-}
-
-fn write_number(buffer: &mut Vec<u8>, number: u64) {
-    let mut digits = [0; 20];
-    let (mut rest, mut start) = (number, digits.len());
-    loop {
-        start -= 1;
-        digits[start] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    buffer.extend_from_slice(&digits[start..]);
-}
-
-fn write_text(buffer: &mut Vec<u8>, text: &str) {
-    if super::quick::is_plain(text.as_bytes()) {
-        buffer.push(b'"');
-        buffer.extend_from_slice(text.as_bytes());
-        return buffer.push(b'"');
-    }
-    serde_json::to_writer(buffer, text).expect("serializing a string to memory cannot fail");
+fn write_log_ids<S: Serializer>(ids: &Option<&[LogId]>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(ids.unwrap_or_default().iter().copied().map(write_log_id))
 }

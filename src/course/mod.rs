@@ -13,9 +13,7 @@
 //! | `mailbox` | the socket: handling a full buffer, and detecting that the simulator has exited |
 //! | [`storage`], `directory` | stable storage |
 //! | [`decode`], [`encode`] | converting datagrams to inputs, and outputs to datagrams |
-//! | `incoming` | the content of datagrams to a replica |
-//! | `quick` | a faster decoder for datagrams whose keys are in the order in which this replica writes them |
-//! | `wire` | decoding entries, log IDs and receipts |
+//! | `wire` | the JSON forms of entries, log IDs and receipts |
 //! | [`state`], `state_reporter` | reporting the replica's state on stderr, if requested |
 //!
 //! Every datagram is a JSON object with `src`, `dst`, `leader` and `type`. The course's simulator defines the other
@@ -45,11 +43,9 @@ pub mod decode;
 pub mod directory;
 pub mod encode;
 pub mod event_loop;
-mod incoming;
 pub mod logging;
 mod mailbox;
 pub mod program;
-mod quick;
 pub mod state;
 mod state_reporter;
 pub mod storage;

@@ -1,10 +1,10 @@
-//! The JSON forms of log entries, log IDs and responses to appends, as types that serde can deserialize.
+//! The JSON forms of log entries, log IDs and responses to appends, and their conversions.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::MAX_NUMBER;
 use crate::consensus::message::{AppendOutcome, Receipt};
@@ -22,14 +22,14 @@ pub(super) type WireEntry<'a> = (u64, WirePayload<'a>);
 /// follower loses its stored state.
 pub(super) type WireReceipt = (Id, u32, WireOutcome);
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum WireOutcome {
     Matched(u64),
     Refused { previous: u64, hint: WireLogId },
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum WirePayload<'a> {
     Noop,
@@ -50,8 +50,34 @@ pub(super) enum WirePayload<'a> {
     },
 }
 
+/// An entry that is converted as soon as it is parsed, so that an append needs no second vector. It is `None` if a number
+/// is too large.
+#[derive(Deserialize)]
+#[serde(from = "WireEntry<'de>")]
+pub(super) struct ReadEntry(pub Option<Entry<Command>>);
+
+impl From<WireEntry<'_>> for ReadEntry {
+    fn from(entry: WireEntry<'_>) -> ReadEntry {
+        ReadEntry(read_entry(entry))
+    }
+}
+
+pub(super) fn write_log_id(id: LogId) -> WireLogId {
+    (id.index.0, id.term.0)
+}
+
 pub(super) fn read_log_id((index, term): WireLogId) -> Option<LogId> {
     Some(LogId { term: read_term(term)?, index: read_index(index)? })
+}
+
+pub(super) fn write_receipt(receipt: Receipt) -> WireReceipt {
+    let outcome = match receipt.outcome {
+        AppendOutcome::Matched(index) => WireOutcome::Matched(index.0),
+        AppendOutcome::Refused { previous, hint } => {
+            WireOutcome::Refused { previous: previous.0, hint: write_log_id(hint) }
+        }
+    };
+    (receipt.follower, receipt.incarnation.0, outcome)
 }
 
 pub(super) fn read_receipt((follower, life, outcome): WireReceipt) -> Option<Receipt> {
@@ -81,7 +107,25 @@ pub(super) fn read_index(index: u64) -> Option<Index> {
     (index <= MAX_NUMBER).then_some(Index(index))
 }
 
-pub(super) fn read_entry((term, payload): WireEntry<'_>) -> Option<Entry<Command>> {
+pub(super) fn write_entry(entry: &Entry<Command>) -> WireEntry<'_> {
+    let payload = match &entry.payload {
+        Payload::Configuration(_) => unreachable!("the members of the course are fixed"),
+        Payload::Noop => WirePayload::Noop,
+        &Payload::Command(Command::TakeOver(TakeOver { from, by, after })) => {
+            WirePayload::TakeOver { from, by, after: after.0 }
+        }
+        Payload::Command(Command::Put(put)) => WirePayload::Put {
+            key: Cow::Borrowed(&put.key),
+            value: Cow::Borrowed(&put.value),
+            client: put.client,
+            mid: Cow::Borrowed(&put.mid),
+            answerer: put.answerer,
+        },
+    };
+    (entry.term.0, payload)
+}
+
+fn read_entry((term, payload): WireEntry<'_>) -> Option<Entry<Command>> {
     let payload = match payload {
         WirePayload::Noop => Payload::Noop,
         WirePayload::TakeOver { from, by, after } => {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::consensus::message::{Append, AppendOutcome, Receipt};
 use leasekv::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload, Term, Time};
-use leasekv::course::decode::{DecodeError, Incoming, decode, decode_any};
+use leasekv::course::decode::{Incoming, decode};
 use leasekv::course::encode::{encode_answer, encode_hello, encode_peer_message};
 use leasekv::course::{MAX_DATAGRAM_BYTES, MAX_MID_BYTES, MAX_NUMBER};
 use leasekv::id::Id;
@@ -35,39 +35,6 @@ fn append_with(entries: Vec<Entry<Command>>) -> PeerMessage {
     };
     let message = Message { term: Term(1), leader: Id(0), incarnation: Incarnation(7), body: Body::Append(append) };
     PeerMessage { message, report: None }
-}
-
-/// Texts that a test inserts into valid datagrams, in order to damage them.
-const INSERTIONS: &[&str] = &[
-    "",
-    " ",
-    "  ",
-    "\n",
-    "\"",
-    "\\",
-    "\\u0041",
-    ",",
-    ":",
-    "0",
-    "-",
-    "1e3",
-    ".5",
-    "9007199254740993",
-    "true",
-    "null",
-    "{}",
-    "[",
-    "]",
-    "}",
-    "\"key\": \"k\",",
-    "\"x\": 1,",
-    "\u{7f}",
-    "é",
-];
-
-/// Drops the error's details, so that the results of `decode` and `decode_any` compare equal whenever both fail.
-fn without_error_details(outcome: Result<Incoming, DecodeError>) -> Option<Incoming> {
-    outcome.ok()
 }
 
 proptest! {
@@ -108,36 +75,6 @@ proptest! {
         encode_peer_message(&mut datagram, from, to, &peer_message);
         let decoded = decode(&datagram).expect("what we write we can read");
         prop_assert_eq!(decoded, Incoming::Peer { from, to, peer_message });
-    }
-
-    #[test]
-    fn both_readers_read_the_same(
-        peer_message in peer_message(),
-        place in any::<prop::sample::Index>(),
-        removed in 0..4_usize,
-        put_in in prop::sample::select(INSERTIONS),
-        value in "[ -~é\\n]{0,20}",
-    ) {
-        let put = json!({
-            "src": "0101", "dst": "0002", "leader": "FFFF", "type": "put", "MID": "m1", "key": value, "value": value,
-        });
-        let mut datagram = Vec::new();
-        encode_peer_message(&mut datagram, Id(1), Id(2), &peer_message);
-        for datagram in [datagram, put.to_string().into_bytes()] {
-            let whole = String::from_utf8(datagram).expect("JSON is text");
-            prop_assert_eq!(without_error_details(decode(whole.as_bytes())), without_error_details(decode_any(&whole)));
-            // Compare the decoders on a slightly damaged datagram, too.
-            let characters: Vec<char> = whole.chars().collect();
-            let position = place.index(characters.len());
-            let end = characters.len().min(position + removed);
-            let near: String = characters[..position]
-                .iter()
-                .copied()
-                .chain(put_in.chars())
-                .chain(characters[end..].iter().copied())
-                .collect();
-            prop_assert_eq!(without_error_details(decode(near.as_bytes())), without_error_details(decode_any(&near)), "{}", near);
-        }
     }
 
     #[test]
@@ -307,8 +244,6 @@ fn a_hello_is_written_as_the_course_wants_it() {
     assert_eq!(written, expected);
 }
 
-/// Strings are scanned eight bytes at a time, and then byte by byte. So each byte is tried at each offset, in texts of
-/// up to three such words.
 #[test]
 fn every_ascii_byte_is_escaped_and_read_as_by_serde_json() {
     let places = (1..=24).flat_map(|length| (0..length).map(move |offset| (length, offset)));
@@ -328,7 +263,7 @@ fn every_ascii_byte_is_escaped_and_read_as_by_serde_json() {
                 let request = Request { client: Id(1), mid: "m".to_owned(), operation: Operation::Get { key } };
                 Incoming::Request { to: Id(0), request }
             });
-            assert_eq!(without_error_details(decode(get.as_bytes())), expected, "{key:?}");
+            assert_eq!(decode(get.as_bytes()).ok(), expected, "{key:?}");
         }
     }
 }
@@ -378,4 +313,43 @@ fn a_key_without_a_value_is_refused() {
     let text = String::from_utf8(datagram).expect("JSON is text");
     let damaged = text.replace(r#""take_over":"#, r#""put":"take_over":"#);
     assert!(decode(damaged.as_bytes()).is_err(), "{damaged}");
+}
+
+/// The limits on puts and appends rely on the sizes of datagrams, so the order of keys, the keys that are left out, and
+/// the escapes are fixed.
+#[test]
+fn each_type_of_message_has_a_fixed_form() {
+    for (kind, keys) in [
+        ("append", r#","previous":[4,2],"commit":3,"response":false,"sent_ns":9,"entries":[]"#),
+        (
+            "append",
+            concat!(
+                r#","applied":3,"settled":2,"forgotten":1,"previous":[4,2],"commit":3,"response":true,"sent_ns":9,"#,
+                r#""deferred":true,"in_doubt":true,"route":["0003","00AB"],"receipts":[["0004",8,{"matched":7}]],"#,
+                r#""entries":[[5,"noop"],[5,{"take_over":{"from":"0003","by":"0001","after":2}}],"#,
+                r#"[5,{"put":{"key":"é/😀","value":"\"\\\n\u001f","client":"001A","MID":"","answerer":"0003"}}]]"#,
+            ),
+        ),
+        ("append_response", r#","applied":3,"settled":2,"commit":3,"sent_ns":9"#),
+        (
+            "append_response",
+            r#","commit":3,"sent_ns":9,"receipts":[["0001",7,{"refused":{"previous":4,"hint":[3,1]}}]]"#,
+        ),
+        ("snapshot", r#","last":[4,2],"start":0,"end":1,"sent_ns":9,"text":"a\tb""#),
+        ("snapshot", r#","last":[4,2],"start":1,"end":1,"whole":[[1,1],[3,2]],"sent_ns":9,"in_doubt":true,"text":"""#),
+        ("snapshot_response", r#","last":[4,2],"have":1,"sent_ns":9"#),
+        ("pre_vote", r#","last":[4,2],"suspicion":false"#),
+        ("vote", r#","last":[4,2],"suspicion":true"#),
+        ("pre_vote_response", r#","granted":false,"last":[4,2]"#),
+        ("vote_response", r#","granted":true,"last":[4,2]"#),
+        ("timeout_now", ""),
+    ] {
+        let text = format!(r#"{{"src":"0001","dst":"0002","leader":"FFFF","type":"{kind}","term":5,"life":7{keys}}}"#);
+        let Ok(Incoming::Peer { from, to, peer_message }) = decode(text.as_bytes()) else {
+            panic!("not a message between replicas: {text}");
+        };
+        let mut datagram = Vec::new();
+        encode_peer_message(&mut datagram, from, to, &peer_message);
+        assert_eq!(String::from_utf8_lossy(&datagram), text);
+    }
 }
