@@ -127,8 +127,8 @@ impl Config {
     /// If the text is not a valid config.
     pub fn parse(text: &[u8], file: &str, name: String) -> Result<Config, ConfigError> {
         let text = text::decode(text).map_err(|problem| ConfigError(format!("{file}: {problem}")))?;
-        let value: Value =
-            serde_json::from_str(text).map_err(|error| ConfigError(format!("{file}: not JSON: {error}")))?;
+        let value: Value = serde_json::from_str(text)
+            .map_err(|error| ConfigError(format!("{file}: not JSON: {}", input::json_error(text, &error))))?;
         let Value::Object(map) = &value else {
             return Err(ConfigError(format!("{file}: {}: a config is a JSON object", quoted(&value))));
         };

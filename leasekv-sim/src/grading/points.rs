@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::{Flaw, is_good};
 use crate::config::Metric;
+use crate::input;
 use crate::verdict::samples::Sample;
 use crate::verdict::scoring::Tier;
 
@@ -92,8 +93,9 @@ impl Points {
     /// A description of the problem in one line.
     pub fn read(bytes: &[u8]) -> Result<Points, String> {
         const SHAPE: &str = "not an object with a number for each test";
+        let json = text::decode(bytes)?;
         let mut keys: BTreeMap<String, Value> =
-            serde_json::from_str(text::decode(bytes)?).map_err(|error| format!("{SHAPE}: {error}"))?;
+            serde_json::from_str(json).map_err(|error| format!("{SHAPE}: {}", input::json_error(json, &error)))?;
         let tiers = keys.remove(TIERS).map(TierFactors::read).transpose();
         let tiers = tiers.map_err(|what| format!("{TIERS:?}: {}", text::printable(&what)))?;
         let mut flaws = BTreeMap::new();

@@ -188,6 +188,27 @@ fn what_is_not_a_json_object_is_said() {
 }
 
 #[test]
+fn a_comment_and_a_markdown_fence_are_named() {
+    for (text, said) in [
+        ("// mine\n{}", "a comment at line 1 column 1;"),
+        ("{\r\n  # mine\r\n}", "a comment at line 2 column 3;"),
+        ("{\"é\": 5, // seconds\n\"b\": 1}", "a comment at line 1 column 11;"),
+        ("{\"a\": 5// seconds\n}", "a comment at line 1 column 8;"),
+        ("{\"a\": [/* none */]}", "a comment at line 1 column 8;"),
+        ("{\"a\" /* b */: 1}", "a comment at line 1 column 6;"),
+        ("{}\n// end", "a comment at line 2 column 1;"),
+        ("```json\n{}\n```", "a Markdown fence at line 1;"),
+        ("Here it is:\n\n  ~~~\n{}", "a Markdown fence at line 3;"),
+        ("{}\n```", "a Markdown fence at line 2;"),
+        ("{\"purpose\": \"// ``` #1\", }", "trailing comma"),
+        ("{\"purpose\": \"#", "EOF"),
+    ] {
+        let error = Config::parse(text.as_bytes(), "f.json", String::new()).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("f.json: not JSON: {said}")), "{text}: {error}");
+    }
+}
+
+#[test]
 fn what_is_odd_but_harmless_is_accepted() {
     assert_eq!(config(json!({"seed": -3})).seed, Some(u64::MAX - 2));
     assert_eq!(config(json!({"seed": u64::MAX})).seed, Some(u64::MAX));
