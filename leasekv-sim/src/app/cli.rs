@@ -25,7 +25,7 @@ use super::output_files::{self, Written};
 use super::plan::ReplicaMode;
 use super::prepare::{batch_outputs, output_file, plan};
 use super::runner::{BatchStatus, Outcome};
-use super::{check, disk, merge, perform, program, runner, shrink, trace_files};
+use super::{check, disk, merge, overwriting, perform, program, runner, shrink, trace_files};
 use crate::drivers::real::children::BUILT_IN_REPLICA;
 use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::real::watchdog;
@@ -71,8 +71,8 @@ pub fn main() -> ExitCode {
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "error: {error}");
             // Also write the error to the results file for Gradescope, the autograder, so that the student sees it.
-            let grades = options.gradescope.as_deref();
-            if let Some(path) = grades.filter(|path| !input::is_stdio(path)) {
+            let grades = options.gradescope.as_deref().filter(|path| !input::is_stdio(path));
+            if let Some(path) = grades.filter(|path| overwriting::check("--gradescope", path, &options).is_ok()) {
                 // Ignore a failed write, because the user has already seen the error on stderr.
                 let _ = std::fs::write(path, gradescope::refusal(&error));
             }
@@ -94,7 +94,8 @@ fn run(options: &Options) -> Result<u8, String> {
             return Err(format!("{path}: --from and --report need different files"));
         }
         let mut written = Written::default();
-        written.note("report", Ok(trace_files::draw(from, output_file(report, options)?, &options.term_key)?));
+        written
+            .note("report", Ok(trace_files::draw(from, output_file("--report", report, options)?, &options.term_key)?));
         // The report has been written, so a failure to print this confirmation does not matter.
         let _ = std::io::stdout().write_all(written.summary().as_bytes());
         return Ok(0);

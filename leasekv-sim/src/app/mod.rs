@@ -28,6 +28,7 @@
 //! | `pattern` | matches names and paths with patterns such as `crash-*` |
 //! | [`program`] | finds the replica's program, and checks that it can be started |
 //! | [`output_files`] | opens the files to be written |
+//! | `overwriting` | refuses to write over a config, a program or an input |
 //! | [`replay`] | suggests shell commands that repeat a run or convert a trace to a page |
 //!
 //! No other module may use this one.
@@ -45,6 +46,7 @@ mod kept_traces;
 pub mod merge;
 pub mod narrator;
 pub mod output_files;
+mod overwriting;
 pub mod panics;
 mod pattern;
 pub mod perform;

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::input;
@@ -193,7 +194,11 @@ pub fn are_same(one: &Path, other: &Path) -> bool {
             Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
         })
     };
-    one == other || resolved(one).is_some_and(|path| resolved(other) == Some(path))
+    // Hard links have different paths, and the same inode.
+    let inode = |path: &Path| path.metadata().ok().filter(|it| it.is_file()).map(|it| (it.dev(), it.ino()));
+    one == other
+        || inode(one).is_some_and(|it| inode(other) == Some(it))
+        || resolved(one).is_some_and(|path| resolved(other) == Some(path))
 }
 
 /// Inserts a config's name into `path`. For example, `out.json` becomes `out.simple-1.json`.

@@ -12,6 +12,7 @@ use super::baseline::Baseline;
 use super::configs;
 use super::narrator;
 use super::output_files::{self, OutputFile};
+use super::overwriting;
 use super::plan::{BatchOutputs, Grades, Plan, ReplicaMode, Task};
 use super::program;
 use super::selection::{self, Selected, Selection};
@@ -77,7 +78,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let is_stand_in = options.replica.is_none() && program::chosen(None).is_none();
     let outputs = BatchOutputs {
-        report: check_writable(once[1].1, options)?,
+        report: check_writable("--report", once[1].1, options)?,
         caveat: if is_stand_in { STAND_IN } else { "" },
         ..batch_outputs_with(options, false)?
     };
@@ -93,7 +94,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     for task in &mut tasks {
         let [history, trace, report] =
-            per_task.map(|(_, path)| check_writable(path.map(|path| of_task(path, task)).as_ref(), options));
+            per_task.map(|(name, path)| check_writable(name, path.map(|path| of_task(path, task)).as_ref(), options));
         task.history = history?;
         task.trace_files = TraceFiles { trace: trace?, report: report?, term_key: options.term_key.clone() };
     }
@@ -141,17 +142,20 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
 ///
 /// A description of the invalid option, in one line.
 pub fn batch_outputs(options: &Options) -> Result<BatchOutputs, String> {
+    let wanted = [("--report", &options.report), ("--gradescope", &options.gradescope), ("--junit", &options.junit)];
+    refuse_same_file(&wanted.into_iter().filter_map(|(name, path)| Some((name, path.clone()?))).collect::<Vec<_>>())?;
     batch_outputs_with(options, true)
 }
 
 fn batch_outputs_with(options: &Options, with_report: bool) -> Result<BatchOutputs, String> {
     let baseline = options.baseline.as_deref().map(Baseline::read).transpose()?;
     Ok(BatchOutputs {
-        json: check_writable(options.json.as_ref(), options)?,
-        report: check_writable(options.report.as_ref().filter(|_| with_report), options)?,
+        json: check_writable("--json", options.json.as_ref(), options)?,
+        report: check_writable("--report", options.report.as_ref().filter(|_| with_report), options)?,
         grades: Grades {
-            gradescope: check_writable(options.gradescope.as_ref(), options)?.zip(Some(points(options)?)),
-            junit: check_writable(options.junit.as_ref(), options)?,
+            gradescope: check_writable("--gradescope", options.gradescope.as_ref(), options)?
+                .zip(Some(points(options)?)),
+            junit: check_writable("--junit", options.junit.as_ref(), options)?,
         },
         baseline,
         caveat: "",
@@ -172,12 +176,13 @@ fn points(options: &Options) -> Result<Points, String> {
     Ok(points)
 }
 
-fn check_writable(path: Option<&PathBuf>, options: &Options) -> Result<Option<OutputFile>, String> {
-    path.map(|path| output_file(path, options)).transpose()
+fn check_writable(option: &str, path: Option<&PathBuf>, options: &Options) -> Result<Option<OutputFile>, String> {
+    path.map(|path| output_file(option, path, options)).transpose()
 }
 
-/// Checks that a file can be written, and applies `--no-source` to it.
-pub(super) fn output_file(path: &Path, options: &Options) -> Result<OutputFile, String> {
+/// Checks that the output option named `option` can and may write a file, and applies `--no-source` to it.
+pub(super) fn output_file(option: &str, path: &Path, options: &Options) -> Result<OutputFile, String> {
+    overwriting::check(option, path, options)?;
     let mut file = OutputFile::check_writable(path)?;
     file.allows_source = !options.no_source;
     Ok(file)

@@ -179,7 +179,7 @@ fn starts_python(script: &str) -> bool {
 }
 
 /// The first `bytes` bytes of a program; empty if the file is not readable.
-fn read_head(program: &Path, bytes: u64) -> Vec<u8> {
+pub(super) fn read_head(program: &Path, bytes: u64) -> Vec<u8> {
     let mut head = Vec::new();
     let opened = File::open(program);
     let _ = opened.and_then(|file| file.take(bytes).read_to_end(&mut head));

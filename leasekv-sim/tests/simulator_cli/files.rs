@@ -140,3 +140,93 @@ fn grades_are_written_for_gradescope_and_for_continuous_integration() {
     let output = run(&bench, "short.json --gradescope g.json --points points.json");
     assert!(stderr(&output).contains("no points for short"));
 }
+
+#[test]
+fn no_output_overwrites_a_config_a_program_or_an_input() {
+    let bench = finished_run();
+    let config = fs::read_to_string(bench.path("short.json")).unwrap();
+    bench.write("other.json", &config);
+    bench.write("draft.json", &format!("// not finished\n{config}"));
+    bench.write("tool", "\u{feff}#!/bin/sh\n");
+    bench.write("raft.py", "import json\n");
+    bench.write("raft.jar", "PK\u{3}\u{4}\0\0");
+    bench.write("points.json", r#"{"default": 1}"#);
+    std::os::unix::fs::symlink("other.json", bench.path("link")).unwrap();
+    let refuses = |line: &str, option: &str, file: &str, what: &str| {
+        let before = fs::read(bench.path(file)).unwrap();
+        let output = run(&bench, &format!("{line} {option} {file}"));
+        assert_eq!(
+            stderr(&output),
+            format!("error: {file}: {option} would overwrite {what}; give it another file name\n")
+        );
+        assert_eq!(output.status.code(), Some(2));
+        assert_eq!(fs::read(bench.path(file)).unwrap(), before, "{line} {option} {file}");
+    };
+    for option in ["--json", "--history", "--trace", "--report", "--gradescope", "--junit"] {
+        for (file, what) in [
+            ("short.json", "a config"),
+            ("./other.json", "a config"),
+            ("link", "a config"),
+            ("draft.json", "a config"),
+            ("tool", "a program"),
+            ("raft.py", "source code"),
+            ("raft.jar", "a program or another binary file"),
+        ] {
+            refuses("short.json --virtual", option, file, what);
+        }
+    }
+    crate::programs::write(&bench.path("mine"), "#!/bin/sh\n", 0o755);
+    fs::hard_link(bench.path("mine"), bench.path("same")).unwrap();
+    refuses("-r mine short.json", "--report", "same", "the replica's program");
+    refuses("short.json --virtual --seeds 2", "--report", "other.json", "a config");
+    refuses("short.json --virtual --points points.json", "--gradescope", "points.json", "the file of --points");
+    refuses("short.json --virtual --baseline r.jsonl", "--trace", "r.jsonl", "the file of --baseline");
+    refuses("--merge r.jsonl", "--report", "./r.jsonl", "a file of --merge");
+    refuses("--from t.jsonl", "--report", "raft.py", "source code");
+
+    // Several tests derive their files' names, and `--gradescope` also writes its file after any other error.
+    bench.write("h.other.json", &config);
+    for (line, file) in [
+        ("short.json other.json --virtual --history h.json", "h.other.json"),
+        ("no-such-test --gradescope other.json", "other.json"),
+    ] {
+        assert_eq!(run(&bench, line).status.code(), Some(2), "{line}");
+        assert_eq!(fs::read_to_string(bench.path(file)).unwrap(), config, "{line}");
+    }
+}
+
+#[test]
+fn any_output_replaces_any_earlier_one() {
+    let bench = finished_run();
+    for file in ["out.json", "out.py"] {
+        bench.write(file, "");
+        for option in ["--json", "--history", "--trace", "--report", "--gradescope", "--junit", "--json"] {
+            let before = fs::read(bench.path(file)).unwrap();
+            let output = run(&bench, &format!("short.json --virtual --seed 3 {option} {file}"));
+            assert_ne!(fs::read(bench.path(file)).unwrap(), before, "{}", stderr(&output));
+        }
+    }
+    let output = run(&bench, "short.json --virtual --seed 4 --baseline r.jsonl --json r.jsonl");
+    assert!(stdout(&output).contains("Wrote r.jsonl"), "{}", stderr(&output));
+}
+
+#[test]
+fn the_slowest_request_is_the_one_that_the_history_shows() {
+    let bench = Bench::new(json!({"start_wait": 2, "events": [{"type": "kill_leader", "time": 2}]}));
+    let output = stdout(&run(&bench, "short.json --virtual --seed 3 --history h.jsonl"));
+    let history = fs::read_to_string(bench.path("h.jsonl")).unwrap();
+    let events: Vec<Value> = history.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let first_of = |event: &Value| events.iter().find(|it| it["request"] == event["request"]).unwrap();
+    let waited = |ok: &Value| ok["time_ns"].as_u64().unwrap() - first_of(ok)["time_ns"].as_u64().unwrap();
+    let ok = events.iter().filter(|it| it["event"] == "ok").max_by_key(|ok| waited(ok)).unwrap();
+
+    let line = output.lines().find(|line| line.starts_with("Slowest request:")).expect(&output);
+    let text = |event: &Value, key: &str| event[key].as_str().unwrap().to_owned();
+    let (op, client, mid) = (text(ok, "op"), text(ok, "client"), text(first_of(ok), "mid"));
+    let ms = waited(ok) as f64 / 1e6;
+    assert!(
+        line.contains(&format!("{op} #{} of client {client}, MID {mid}: `ok` after {ms:.3} ms", ok["request"])),
+        "{line}"
+    );
+    assert!(line.contains(&text(ok, "mid")), "{line}");
+}
