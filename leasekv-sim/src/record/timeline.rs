@@ -19,6 +19,8 @@ pub(crate) const INCORRECT: &str = "INCORRECT: ";
 /// Begins the note about an attempt that counts as a failure. These notes are added when the run ends, beyond
 /// [`MAX_NOTES`].
 pub(crate) const FAILURE: &str = "FAILURE: ";
+/// Begins the note about the request that waited longest for its `ok`. It is also added when the run ends.
+pub(crate) const SLOWEST: &str = "SLOWEST: ";
 
 /// The timeline of a run. Each list is in the order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -277,6 +279,11 @@ impl Timeline {
     /// The descriptions of the first attempts that count as failures.
     pub(crate) fn failures(&self) -> impl Iterator<Item = &str> {
         self.notes.iter().filter_map(|it| it.text.strip_prefix(FAILURE))
+    }
+
+    /// The description of the slowest request; `None` if no request got `ok`.
+    pub(crate) fn slowest(&self) -> Option<&str> {
+        self.notes.iter().find_map(|it| it.text.strip_prefix(SLOWEST))
     }
 
     /// Records a leader change. If the list is full, the change is only counted.

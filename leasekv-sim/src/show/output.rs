@@ -352,6 +352,9 @@ fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fm
     row("Mean latency per answer:", &milliseconds(mean(answers)))?;
     row("Median latency per answer:", &milliseconds(median(answers)))?;
     row("Latency per request, p50/p99/max:", &request_latency(requests))?;
+    if let Some(slowest) = report.timeline.slowest() {
+        row("Slowest request:", &slowest)?;
+    }
     row("Messages by type:", &by_type(report))?;
     row("Outages after kills of a leader:", &outages(report))?;
     row("Turns by requests fired together:", &bursts(counters))?;

@@ -377,6 +377,19 @@ impl Clients {
         Some(SentAttempt { time: sent, client: self.roster.client(client), op, request, is_doomed: doomed, completed })
     }
 
+    /// The attempts at the request that waited longest for its `ok`, in their order. Empty if no request got `ok`.
+    pub(super) fn attempts_at_slowest(&self) -> Vec<(Mid, SentAttempt)> {
+        let waits = self
+            .requests
+            .iter()
+            .zip(0..)
+            .filter_map(|(it, number)| Some((it.completed?.saturating_sub(it.started), number)));
+        let slowest = waits.max().map(|(_, number)| number);
+        let mut attempts: Vec<_> = self.attempts.iter().filter(|(_, it)| Some(it.request) == slowest).collect();
+        attempts.sort_by_key(|(_, it)| (it.sent, it.state == AttemptState::Completed));
+        attempts.into_iter().filter_map(|(&mid, _)| Some((mid, self.attempt(mid)?))).collect()
+    }
+
     pub fn any_put_acknowledged(&self) -> bool {
         self.clients.iter().any(|client| !client.keys.is_empty())
     }

@@ -1,4 +1,5 @@
-//! Describes the attempts that count as failures: those that got `fail`, and those that got no answer.
+//! Describes the attempts that count as failures: those that got `fail`, and those that got no answer. Also describes
+//! the slowest request.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::fault::FaultKind;
 use crate::protocol::message::{AnswerKind, Mid};
 use crate::record::journal::Fate;
 use crate::record::observed::Unanswered;
-use crate::record::timeline::{FAILURE, Fault, Note};
+use crate::record::timeline::{FAILURE, Fault, Note, SLOWEST};
 use leasekv::id::Id;
 
 /// How many failures are described. Further ones are only counted.
@@ -62,11 +63,11 @@ impl Failures {
                 None => "no retry got `ok`".to_owned(),
             };
             let outcome = format!("{} answered `fail` at {}; {retry}", answer.by, seconds(answer.time));
-            Some(note(*mid, &attempt, &outcome))
+            Some(note(FAILURE, *mid, &attempt, &outcome))
         });
         let open = unanswered.iter().take(MAX_DESCRIBED).filter_map(|open| {
             let attempt = clients.attempt(open.mid)?;
-            Some(note(open.mid, &attempt, &self.outcome(open, attempt.is_doomed, faults, has_incorrect)))
+            Some(note(FAILURE, open.mid, &attempt, &self.outcome(open, attempt.is_doomed, faults, has_incorrect)))
         });
         let mut notes: Vec<Note> = refused.chain(open).collect();
         notes.sort_by_key(|it| it.time);
@@ -92,6 +93,18 @@ impl Failures {
             }
         }
     }
+}
+
+/// Returns a note for the request that waited longest for its `ok`, at the time of its first attempt.
+pub(super) fn describe_slowest(clients: &Clients) -> Option<Note> {
+    let attempts = clients.attempts_at_slowest();
+    let (mid, first) = attempts.first()?;
+    let waited = first.completed?.saturating_sub(first.time);
+    let retries = match &attempts[..] {
+        [_, .., (last, _)] => format!(" and {} attempts, the last with MID {last}", attempts.len()),
+        _ => String::new(),
+    };
+    Some(note(SLOWEST, *mid, first, &format!("`ok` after {:.3} ms{retries}", waited.as_secs_f64() * 1e3)))
 }
 
 /// Describes the faults that may have kept replica `id` from answering a request sent at `sent`: a pause, and its first
@@ -130,10 +143,10 @@ fn pauses_of(id: Id, faults: &[Fault]) -> Vec<(Duration, Option<Duration>)> {
     pauses
 }
 
-fn note(mid: Mid, attempt: &SentAttempt, outcome: &str) -> Note {
+fn note(prefix: &str, mid: Mid, attempt: &SentAttempt, outcome: &str) -> Note {
     let SentAttempt { time, client, op, request, .. } = *attempt;
     let text =
-        format!("{FAILURE}at {}, {} #{request} of client {client}, MID {mid}: {outcome}", seconds(time), op.name());
+        format!("{prefix}at {}, {} #{request} of client {client}, MID {mid}: {outcome}", seconds(time), op.name());
     Note { time, text }
 }
 

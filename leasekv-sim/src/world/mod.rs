@@ -17,7 +17,7 @@
 //! | [`schedule`] | the times of requests and events | depend on what they do |
 //! | [`put_tracker`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
 //! | [`observer`] | collects observations that help to explain the result | influence anything |
-//! | `failures` | describes the attempts that count as failures | influence anything |
+//! | `failures` | describes the attempts that count as failures, and the slowest request | influence anything |
 //! | [`random`] | one stream of random numbers for each purpose, all from one seed | share a stream |
 //!
 //! This module must never use sockets, clocks, threads, files or JSON, nor depend on how replicas agree. A message

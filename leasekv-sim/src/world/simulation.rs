@@ -11,7 +11,7 @@ use rand::seq::SliceRandom;
 
 use super::LOG_TARGET;
 use super::client::{Clients, Dispatch, Reaction, Workload};
-use super::failures::{Failures, SentAnswer};
+use super::failures::{Failures, SentAnswer, describe_slowest};
 use super::interface::{Action, Input};
 use super::message_faults::MessageFaults;
 use super::network::Network;
@@ -372,6 +372,7 @@ impl<P: Clone> Simulation<P> {
             &timeline.faults,
             has_incorrect,
         ));
+        timeline.notes.extend(describe_slowest(&self.clients));
         timeline.notes.sort_by_key(|it| it.time);
         let evidence = Evidence {
             unanswered_get: unanswered.gets,
