@@ -16,9 +16,16 @@ const MAX_WORDS: usize = 32;
 const MAX_WORD_BYTES: usize = 128;
 /// The most entries, whatever `slowlog-max-len` says. They take up to 60 MB.
 const MAX_ENTRIES: usize = 10_000;
-/// Redis' settings whose values are secrets. This server refuses them, but a client may send them all the same.
-const SECRET_SETTINGS: [&str; 5] =
-    ["requirepass", "masterauth", "masteruser", "tls-key-file-pass", "tls-client-key-file-pass"];
+/// The settings of Redis and Valkey whose values are secrets. This server refuses them, but a client may send them all the same.
+const SECRET_SETTINGS: [&str; 7] = [
+    "requirepass",
+    "masterauth",
+    "masteruser",
+    "primaryauth",
+    "primaryuser",
+    "tls-key-file-pass",
+    "tls-client-key-file-pass",
+];
 
 /// What only the server knows about an entry.
 #[derive(Clone, Debug, Default)]
@@ -142,13 +149,17 @@ fn words(spec: &Spec, args: &[&[u8]]) -> Vec<Vec<u8>> {
         Op::Exec => {
             // Leave out the commands that the server has replaced by their replies.
             let sent = commands(args).filter(|(spec, args)| spec.op != Op::Echo || args.len() == 2);
-            let inner = sent.flat_map(|(_, args)| split_prefix(&args).1.to_vec());
+            let inner = sent.flat_map(|(spec, args)| Vec::from_iter(redacted(spec, split_prefix(&args).1)));
             shortened(args[..1].iter().copied().chain(inner))
         }
         // The last word is the watch's ID.
         Op::Watch => shortened(args[..args.len() - 1].iter().copied()),
-        _ => shortened((0..args.len()).map(|at| if is_secret(spec, args, at) { b"(redacted)" } else { args[at] })),
+        _ => shortened(redacted(spec, args)),
     }
+}
+
+fn redacted<'a>(spec: &Spec, args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    (0..args.len()).map(move |at| if is_secret(spec, args, at) { b"(redacted)" } else { args[at] })
 }
 
 /// Whether the word at position `at` may be a password.
@@ -159,6 +170,9 @@ pub(crate) fn is_secret(spec: &Spec, args: &[&[u8]], at: usize) -> bool {
         Op::Auth => at > 0,
         // What `ONCE` refuses may be anything.
         Op::Once => at > 2 && find(args[2]).is_none_or(|it| it.kind != Kind::Write || it.op == Op::Once),
+        // These take another request, which may be a login. Only its command is shown.
+        Op::AclDryrun => at > 3,
+        Op::CommandGetkeys => at > 2,
         Op::Hello => follows(1, "auth") || follows(2, "auth"),
         Op::ConfigSet => SECRET_SETTINGS.iter().any(|name| follows(1, name)),
         _ => false,
@@ -202,6 +216,9 @@ mod tests {
             "auth ? ?",
             "hello 3 auth ? ? setname n",
             "config set a b requirepass ?",
+            "config set primaryauth ?",
+            "acl dryrun app auth ? ?",
+            "command getkeys auth ?",
             "once t auth ?",
             "once t set k v",
         ] {
