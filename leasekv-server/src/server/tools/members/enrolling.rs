@@ -9,7 +9,8 @@
 //! - If any of them belongs to a cluster, this server joins that cluster as a learner, under a new ID. It then asks the
 //!   leader to make it a voter, replacing the voter that had its address.
 //! - If the listed servers belong to different clusters, this server waits. This can happen when a stale DNS name
-//!   points to another cluster that has the same password.
+//!   points to another cluster that has the same password, or when a former member runs after `member recover --force`.
+//!   An empty server cannot tell these cases apart, so it does not choose a side.
 //! - In all other cases, such as an unreachable server, it waits too.
 //!
 //! A server does not count as empty if its data files were removed, but its `history` subdirectory of old snapshots and
@@ -55,6 +56,37 @@ const JOINER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A listed address, and the state of its server or the reason why that is unknown.
 type Answer<'a> = (&'a str, Result<State, String>);
+
+/// What a listed server's `INFO` says about its cluster.
+#[derive(Debug)]
+struct Membership {
+    cluster_id: String,
+    /// The server's member ID.
+    id: String,
+    /// The IDs of its cluster's members. Empty if it is the only one.
+    member_ids: Vec<String>,
+}
+
+impl Membership {
+    /// Returns `None` if the server reports no cluster ID, like those of old releases.
+    fn parse(info: &str) -> Option<Membership> {
+        let field = |name| info_field(info.as_bytes(), name);
+        let members = field("member_addresses").unwrap_or_default().split(',');
+        Some(Membership {
+            cluster_id: field("cluster_id")?.to_owned(),
+            id: field("member")?.to_owned(),
+            member_ids: members.filter_map(|member| Some(member.split_once('=')?.0.to_owned())).collect(),
+        })
+    }
+
+    /// Whether this looks like a former member of the cluster in which `other` was recovered. The recovered member
+    /// keeps its ID and removes all others, whereas those still count it as a member.
+    fn is_left_by(&self, other: &Membership) -> bool {
+        self.cluster_id != other.cluster_id
+            && self.member_ids.contains(&other.id)
+            && !other.member_ids.contains(&self.id)
+    }
+}
 
 /// The listed servers that have asked to join this server while it is still empty, each with the time of its last
 /// request.
@@ -103,8 +135,9 @@ pub(crate) fn find_identity(
 /// Runs one round. Returns this server's new identity, or the reason why it must wait. `ticket` is a random number by
 /// which the leader recognizes a repeated join request.
 fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: u64) -> Result<DirectoryOwner, String> {
-    let (answers, cluster_ids): (Vec<_>, Vec<_>) = ask_others(settings).into_iter().unzip();
-    check_one_cluster(answers.iter().zip(&cluster_ids).map(|((address, _), id)| (*address, id.as_deref())))?;
+    let (answers, memberships): (Vec<_>, Vec<_>) = ask_others(settings).into_iter().unzip();
+    let known = answers.iter().zip(memberships).filter_map(|((address, _), membership)| Some((*address, membership?)));
+    check_one_cluster(&Vec::from_iter(known))?;
     let members = answers.iter().filter(|(_, state)| *state == Ok(State::Member));
     let members: Vec<String> = members.map(|(address, _)| (*address).to_owned()).collect();
     if members.is_empty() {
@@ -137,27 +170,34 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
     Ok(owner)
 }
 
-/// Checks that the servers, given as pairs of address and cluster ID, do not belong to different clusters. A server
-/// that reports no cluster ID, such as one of an old release, is ignored.
-fn check_one_cluster<'a>(servers: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<(), String> {
+/// Checks that the servers, each given with its address, do not belong to different clusters.
+fn check_one_cluster(servers: &[(&str, Membership)]) -> Result<(), String> {
     let mut clusters = BTreeMap::<_, Vec<_>>::new();
-    for (address, id) in servers.filter_map(|(address, id)| Some((address, id?))) {
-        clusters.entry(id).or_default().push(address);
+    for (address, membership) in servers {
+        clusters.entry(&membership.cluster_id).or_default().push(*address);
     }
     if clusters.len() < 2 {
         return Ok(());
     }
     let mut sides = Vec::from_iter(clusters.values().map(|addresses| addresses.join(", ")));
     sides.sort();
+    let recovery = servers.iter().find_map(|(recovered, survivor)| {
+        let former = servers.iter().filter(|(_, it)| it.is_left_by(survivor));
+        let former = Vec::from_iter(former.map(|(address, it)| format!("member {} at {address}", it.id))).join(" and ");
+        (!former.is_empty()).then(|| {
+            format!("If you have run `member recover` at {recovered}, stop the former {former}, and this server joins. Otherwise")
+        })
+    });
     Err(format!(
-        "the servers in --members belong to different clusters: one at {}. If this lasts, check what these names resolve \
-         to, or stop the servers of the wrong cluster",
-        sides.join("; another at ")
+        "the servers in --members belong to different clusters: one at {}. {}, check what these names resolve to, or stop \
+         the servers of the wrong cluster",
+        sides.join("; another at "),
+        recovery.as_deref().unwrap_or("If this lasts")
     ))
 }
 
-/// Asks all other listed servers at the same time. Each answer comes with the ID of that server's cluster, if it has one.
-fn ask_others(settings: &Settings) -> Vec<(Answer<'_>, Option<String>)> {
+/// Asks all other listed servers at the same time. Each answer comes with that server's membership, if it has one.
+fn ask_others(settings: &Settings) -> Vec<(Answer<'_>, Option<Membership>)> {
     let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
     thread::scope(|scope| {
         let start = |address| thread::Builder::new().spawn_scoped(scope, move || ask(address, settings));
@@ -167,7 +207,7 @@ fn ask_others(settings: &Settings) -> Vec<(Answer<'_>, Option<String>)> {
             Err(error) => (address, Err(Fatal::no_thread(error).text)),
         });
         let split = |(address, answer)| match answer {
-            Ok((state, cluster_id)) => ((address, Ok(state)), cluster_id),
+            Ok((state, membership)) => ((address, Ok(state)), membership),
             Err(problem) => ((address, Err(problem)), None),
         };
         answers.map(split).collect()
@@ -262,14 +302,13 @@ fn parse_other_member(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, 
     }))
 }
 
-/// Asks one listed server for its state, and for its cluster's ID if it belongs to a cluster.
-fn ask(address: &str, settings: &Settings) -> Result<(State, Option<String>), String> {
+/// Asks one listed server for its state, and for its membership if it belongs to a cluster.
+fn ask(address: &str, settings: &Settings) -> Result<(State, Option<Membership>), String> {
     let ask = |mut server: Server| {
         let state = State::parse(&server.request(&[COMMAND, "STATE"])?);
         // Use the same connection, because the host name may resolve to another server by now.
         let info = (state == Some(State::Member)).then(|| server.info(&["replication"]).ok()).flatten();
-        let cluster_id = info.and_then(|info| info_field(info.as_bytes(), "cluster_id").map(str::to_owned));
-        Ok(state.map(|state| (state, cluster_id)))
+        Ok(state.map(|state| (state, info.as_deref().and_then(Membership::parse))))
     };
     match Server::resolve_and_connect(address, settings, TIMEOUT).and_then(ask) {
         Ok(answer) => answer.ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
@@ -392,13 +431,17 @@ mod tests {
 
     #[test]
     fn only_two_known_cluster_ids_contradict_each_other() {
-        let check = |ids: [Option<&'static str>; 3]| check_one_cluster(["a", "b", "c"].into_iter().zip(ids));
+        let check = |ids: [Option<&str>; 3]| {
+            let parse = |id: Option<&str>| Membership::parse(&format!("member:0001\r\ncluster_id:{}", id?));
+            let servers = ["a", "b", "c"].into_iter().zip(ids).filter_map(|(at, id)| Some((at, parse(id)?)));
+            check_one_cluster(&Vec::from_iter(servers))
+        };
         assert_eq!(
             [[None; 3], [Some("1"), None, None], [Some("1"), None, Some("1")]].map(check),
             [Ok(()), Ok(()), Ok(())]
         );
         let reason = check([Some("2"), Some("1"), Some("2")]).expect_err("they differ");
-        assert!(reason.contains("one at a, c; another at b."), "{reason}");
+        assert!(reason.contains("one at a, c; another at b. If this lasts"), "{reason}");
     }
 
     #[test]
