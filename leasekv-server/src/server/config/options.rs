@@ -46,7 +46,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("id", "ID", "This member's ID, one to four hexadecimal digits [default: the ID in --data; else 1, or an unused one with --join]"),
     option("listen", "IP:PORT", "The cluster port, for other members, operators, and cluster and Sentinel clients; a single server serves any client here [default: 127.0.0.1:6379]"),
     option("listen-standalone", "IP:PORT", "The standalone port, for applications; here every member looks like one ordinary Redis server and hides failovers"),
-    option("peers", "ID=HOST:PORT,...", "The other members of a new cluster. If this member is listed too, clients are sent the address given here. Prefer --members: with --peers, a majority that has lost its directories bootstraps a second cluster (split brain)"),
+    option("peers", "ID=HOST:PORT,...", "The other members of a new cluster, which forms once all of them run. If this member is listed too, clients are sent the address given here. --members is simpler"),
     option("join", "HOST:PORT,...", "If --data is empty, join the cluster of these members, at first without a vote"),
     option("members", "HOST:PORT,...", "All voters of the cluster; use the same list everywhere, instead of --id, --peers and --join. If --data is empty, join their cluster and replace any member that had this address; if none of them has data, bootstrap a new cluster"),
     option("learner", "", "This member is meant to stay without a vote, so /ready does not require one"),
@@ -54,10 +54,10 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("data", "DIR", "The directory for all data; a server requires it"),
     option("password-file", "FILE", "The file with the password for clients and members, read again on SIGHUP; or set the variable LEASEKV_PASSWORD"),
     option("second-password-file", "FILE", "The file with a second accepted password, for password rotation. It may be empty, and is read again on SIGHUP; or set the variable LEASEKV_SECOND_PASSWORD"),
-    option("standalone-password-file", "FILE", "The file with one or two passwords for --listen-standalone, one per line, read again on SIGHUP; or set the variable LEASEKV_STANDALONE_PASSWORD [default: the password of --listen]"),
+    option("standalone-password-file", "FILE", "The file with one or two passwords for --listen-standalone, one per line, read again on SIGHUP; or set the variable LEASEKV_STANDALONE_PASSWORD. A single server without another password asks for these at --listen too [default: the password of --listen]"),
     option("users-file", "FILE", "The file with named users and their permissions, in the syntax of Redis' ACL file, read again on SIGHUP; set this on all members"),
     option("reload-on-change", "", "Reload the files with passwords, users and certificates when they change, as SIGHUP does"),
-    option("insecure", "", "Allow connections from other machines without a password"),
+    option("insecure", "", "Allow a port without a password, even if other machines can reach it or only the standalone port has one"),
     option("tls-cert", "FILE", "This server's certificate chain (PEM). Clients and members must then use TLS"),
     option("tls-key", "FILE", "The private key of this server's certificate (PEM)"),
     option("tls-ca", "FILE", "The certificate authorities that sign the members' certificates (PEM)"),
@@ -159,6 +159,11 @@ impl GivenOptions {
         self.0.get(name).is_some_and(|(_, origin)| origin.strip_prefix("--") == Some(name))
     }
 
+    /// The value of an option, which stays in `self`.
+    pub(super) fn value(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|(value, _)| value.as_str())
+    }
+
     /// Returns a warning for each value that is valid but probably a mistake. For example, `--max-memory 512` means 512
     /// bytes, not megabytes.
     pub fn warnings(&self) -> Vec<String> {
@@ -222,9 +227,14 @@ fn redis_advice(name: &str) -> &'static str {
     }
 }
 
-/// Formats a user's text for an error message: without control characters, and visible even if it is empty.
+/// Formats a user's text for an error message: without control characters, without the login of a URL, and visible even
+/// if it is empty.
 pub(crate) fn shown(text: &str) -> String {
-    if text.is_empty() { "\"\"".to_owned() } else { text::printable(text) }
+    match text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
+        Some((scheme, host)) => text::printable(&format!("{scheme}://(redacted)@{host}")),
+        None if text.is_empty() => "\"\"".to_owned(),
+        None => text::printable(text),
+    }
 }
 
 /// Strips the quotes and the trailing comment from a config value: `"a b" # note` becomes `a b`. A `#` inside quotes or

@@ -2,7 +2,7 @@
 //!
 //! The main password protects `--listen`, and members also send it to each other. To rotate it without downtime, a
 //! server can accept a second password as well. The standalone port (`--listen-standalone`), which is for applications,
-//! can have one or two passwords of its own.
+//! can have one or two passwords of its own. If a single server has only those, they protect `--listen` too.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -29,14 +29,16 @@ pub struct Password {
     text: String,
     /// The user name that a command-line tool sends with this password (`--user`).
     pub(crate) user: Option<String>,
-    /// The file from which `text` was read; `None` if it came from an environment variable, or is a password of the
-    /// standalone port.
+    /// The file from which `text` was read; `None` if it came from an environment variable, or is one of the
+    /// standalone port's own passwords.
     file: Option<PathBuf>,
     /// Another password that is accepted, but never sent.
     second: Option<String>,
     second_file: Option<PathBuf>,
     /// Warnings about probable mistakes in either password, such as trailing white space.
     warnings: Vec<String>,
+    /// Whether `text` and `second` are the passwords of the standalone port, which `file` has one per line.
+    is_shared: bool,
 }
 
 /// One of the two passwords that a member accepts during a rotation.
@@ -58,7 +60,32 @@ impl Password {
             lines(text).nth(1).map(|_| format!("{origin}: line 2 has more text, which counts as part of the password"))
         };
         let warnings = white_space_warning(origin, line, text).or_else(multiline_warning).into_iter().collect();
-        Ok(Password { text: text.to_owned(), user: None, file: None, second: None, second_file: None, warnings })
+        Ok(Password {
+            text: text.to_owned(),
+            user: None,
+            file: None,
+            second: None,
+            second_file: None,
+            warnings,
+            is_shared: false,
+        })
+    }
+
+    /// Makes a password for `--listen` that accepts the `standalone` passwords, which were read from `file`. Returns
+    /// `None` if there are none.
+    pub(super) fn shared_with(standalone: &[Password], file: Option<&Path>) -> Option<Password> {
+        Some(Password {
+            file: file.map(Path::to_owned),
+            second: standalone.get(1).map(|it| it.text.clone()),
+            warnings: Vec::new(),
+            is_shared: true,
+            ..standalone.first()?.clone()
+        })
+    }
+
+    /// Whether this password was made by [`shared_with`](Self::shared_with).
+    pub(crate) fn is_shared(&self) -> bool {
+        self.is_shared
     }
 
     /// Reads the password for the `--listen` port from `file`, or else from `variable`. The whole text is one password,
@@ -107,6 +134,10 @@ impl Password {
     pub(crate) fn read_again(&self, source: Source<'_>) -> Result<Option<Password>, String> {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
+        }
+        if self.is_shared {
+            let file = self.file.as_deref();
+            return Ok(Password::shared_with(&standalone_passwords(source, file, None)?, file));
         }
         let first = Password::read(source, self.file.as_deref(), Some(self.text.clone().into()))?;
         let second = |_: &str| self.second.clone().map(OsString::from);

@@ -49,13 +49,6 @@ impl Settings {
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         settings.data =
             data.ok_or("--data DIR is needed: it names the directory for all data; see --help".to_owned())?;
-        // A leading `~` is almost certainly meant as the home directory, but only a shell expands it. Earlier releases
-        // created a directory that is literally named `~`, so the path is still accepted if it exists.
-        if settings.data.to_string_lossy().starts_with('~') && purpose != Purpose::Client && !settings.data.exists() {
-            return Err(
-                format!("--data {}: only a shell expands ~; give the full path", settings.data.display()).into()
-            );
-        }
         limits::read(&mut given, &mut settings)?;
         settings.ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?.unwrap_or(false);
         settings.holds_version = given.take("hold-version", "yes or no", read_flag)?.unwrap_or(false);

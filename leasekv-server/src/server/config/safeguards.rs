@@ -1,5 +1,5 @@
 //! The settings that protect against operator mistakes and faulty clocks: the retention of the history,
-//! `--refuse-flush`, quorum reads, and `--reload-on-change`.
+//! `--refuse-flush`, quorum reads, `--reload-on-change` and `--insecure`.
 //!
 //! The *history* consists of old snapshots and log files, which are kept for point-in-time recovery.
 
@@ -20,6 +20,8 @@ pub struct Safeguards {
     pub(crate) has_quorum_reads: bool,
     /// Whether changed passwords, users and certificates are reloaded without SIGHUP.
     pub(crate) reloads_on_change: bool,
+    /// Whether the operator accepts a cluster port without a password (`--insecure`).
+    pub(crate) is_insecure: bool,
 }
 
 /// How much history is kept.
@@ -59,6 +61,8 @@ impl Safeguards {
             refuses_flush,
             has_quorum_reads,
             reloads_on_change: given.take("reload-on-change", "yes or no", read_flag)?.unwrap_or(false),
+            // `Settings` needs this option too, and reports an invalid value.
+            is_insecure: given.value("insecure").and_then(read_flag).unwrap_or(false),
         })
     }
 }

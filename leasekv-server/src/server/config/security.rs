@@ -29,6 +29,15 @@ pub(super) fn read(
     // A command-line tool may not need the password. So if the password cannot be read, only save the error. The tool
     // shows it if the server then refuses the tool's requests.
     if purpose != Purpose::Serve {
+        // A single server without another password asks for that of its standalone port.
+        let password = password.and_then(|password| match password {
+            Some(password) => Ok(Some(password)),
+            None => {
+                let file = settings.standalone_password_file.as_deref();
+                let standalone = standalone_passwords(Source::Disk, file, variable(STANDALONE_PASSWORD_VARIABLE))?;
+                Ok(Password::shared_with(&standalone, file))
+            }
+        });
         settings.password_error = password.as_ref().err().map(Fatal::to_string);
         settings.password = password.unwrap_or(None);
         return Ok(());

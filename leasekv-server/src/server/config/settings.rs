@@ -142,6 +142,19 @@ impl Settings {
         }
     }
 
+    /// Makes `--listen` ask for the passwords of the standalone port.
+    pub(crate) fn share_standalone_passwords(&mut self) {
+        self.password = Password::shared_with(&self.standalone_passwords, self.standalone_password_file.as_deref());
+    }
+
+    /// The addresses of the other servers in `--members`, `--peers` and `--join`. With an empty directory, this server
+    /// asks them before it serves. If there are none, it founds a store alone.
+    pub(crate) fn named_peers(&self) -> impl Iterator<Item = &String> {
+        let members = self.members.iter().filter(|address| Some(*address) != self.advertise.as_ref());
+        let peers = self.peers.iter().filter(|(id, _)| **id != self.id.unwrap_or(Id(1))).map(|(_, address)| address);
+        members.chain(peers).chain(&self.join)
+    }
+
     /// Chooses the address at which others reach this member. `configured` is the member's address in the Raft
     /// configuration, if it has one. The options may override it, so that a member can move to a new address by
     /// restarting with other options. The first rule that applies wins:

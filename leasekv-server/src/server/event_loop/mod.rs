@@ -39,6 +39,7 @@
 //! | `shutdown` | `Shutdown` shuts the server down gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |
 //! | `waiting` | a minimal loop for a server with an empty directory, until it has bootstrapped or joined a cluster |
+//! | `new_store` | refuses to create a store where the path, the directory or the passwords show a mistake |
 //! | `running` | starts the server, runs its turns, and cleans up |
 //! | `released` | older public API, kept for compatibility |
 
@@ -51,6 +52,7 @@ mod input;
 mod inquiry;
 mod lingering;
 mod members;
+mod new_store;
 mod output;
 mod ports;
 mod released;

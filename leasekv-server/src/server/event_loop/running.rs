@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use log::{info, warn};
 
+use super::new_store;
 use super::ports::Ports;
 use super::tokens::SIGNALS;
 use super::turn::{Phase, Server};
@@ -99,6 +100,10 @@ fn start(
     if settings.ends_with_parent {
         machine::end_with_parent()?;
     }
+    // With `--members`, the next step creates the directory.
+    if !settings.members.is_empty() {
+        new_store::check(&settings, safeguards)?;
+    }
     // A server's *identity* is its member ID and its cluster ID, which are stored in its directory. With an empty
     // directory, the server gets them here (with `--members`) or further below (with `--join`).
     waiting::wait_for_identity(&mut settings, safeguards.reloads_on_change, early)?;
@@ -121,6 +126,7 @@ fn start(
         return Ok(None);
     }
     let ports = Ports::bind(&mut settings)?;
+    new_store::check(&settings, safeguards)?;
     let has_joined = identity::exists(&settings);
     if !settings.join.is_empty() && !has_joined {
         if let Some(tls) = &tls {
@@ -144,6 +150,7 @@ fn start(
     })?;
     let has_peers =
         !node.member.members().peers().is_empty() || !settings.join.is_empty() || settings.members.len() > 1;
+    new_store::guard_open_store(&mut settings, safeguards, has_peers);
     if has_peers && let Some(limit) = memory_limits.least() {
         let warning = match given_max_memory {
             Some(max_memory) => machine::low_limit_warning(limit, max_memory),

@@ -46,8 +46,8 @@ fn subscriptions_change_in_the_order_of_a_pipeline() {
 fn applications_reach_neither_sentinel_clients_nor_operators() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "secret").expect("a file");
-    let cluster =
-        Cluster::with_data(1, &[STANDALONE, "--standalone-password-file", &file.path().display().to_string()]);
+    let file = file.path().display().to_string();
+    let cluster = Cluster::with_data(1, &[STANDALONE, "--insecure", "--standalone-password-file", &file]);
     let [mut application, mut other] = [(); 2].map(|()| cluster.standalone_client(0));
     let mut sentinel_client = cluster.client(0);
     pipeline(&mut sentinel_client, "PSUBSCRIBE *");

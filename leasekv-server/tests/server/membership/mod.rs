@@ -7,6 +7,7 @@ mod joining;
 mod kubernetes;
 mod lost_directories;
 mod members;
+mod new_stores;
 mod recoveries;
 mod second_clusters;
 mod split_brain;

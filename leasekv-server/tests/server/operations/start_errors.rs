@@ -1,5 +1,7 @@
 //! Tests of the error messages for servers that cannot start.
 
+use std::fs;
+
 use crate::child;
 use crate::cluster::Cluster;
 
@@ -42,7 +44,7 @@ fn an_address_and_a_directory_have_one_server() {
 fn a_config_file_has_the_same_words() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("server.conf");
-    std::fs::write(&file, "# one\nid = 1\nlisten = here\n").expect("a file");
+    fs::write(&file, "# one\nid = 1\nlisten = here\n").expect("a file");
     let file = file.to_str().expect("a plain name");
     let (said, status) = run(&["--config", file]);
     assert!(said.contains(&format!("{file}:3: listen here: expected IP:PORT")), "{said}");
@@ -59,4 +61,19 @@ fn a_refused_thread_is_an_error_with_its_cause() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("cannot start a thread: ") && !said.contains("panic"), "{said}");
     assert_eq!(output.status.code(), Some(2), "{said}");
+}
+
+#[test]
+fn no_error_shows_a_password() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("server.conf");
+    for line in ["requirepass SECRET", "requirepass SECRET=1", "masterauth = SECRET", "user a on >SECRET", "SECRET"] {
+        fs::write(&file, line).expect("a file");
+        let (said, status) = run(&["--config", file.to_str().expect("a plain name")]);
+        assert!(status == Some(2) && said.contains("server.conf:1: ") && !said.contains("SECRET"), "{said}");
+    }
+    for words in [["status", "redis://:SECRET@host"], ["--join", "redis://app:SECRET@host"]] {
+        let (said, status) = run(&words);
+        assert!(status == Some(2) && said.contains("@host") && !said.contains("SECRET"), "{said}");
+    }
 }

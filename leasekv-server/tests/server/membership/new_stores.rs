@@ -1,0 +1,134 @@
+//! Tests of where a server creates a store, and of who may read it.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use rustix::process::Signal;
+
+use crate::addresses::free_addresses;
+use crate::child;
+use crate::client::Value;
+use crate::cluster::{Cluster, STANDALONE, await_reply};
+use crate::operator::run_with_status;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_leasekv-server");
+
+/// Runs a server in `directory` that must refuse to start, and returns its message. One that starts is stopped.
+fn refusal(directory: &Path, options: &str) -> String {
+    let own = free_addresses(1)[0].to_string();
+    let mut command = child::command("timeout");
+    command.args(["30", PROGRAM, "--listen", &own]).args(options.replace("OWN", &own).split_whitespace());
+    run_with_status(command.current_dir(directory), 2)
+}
+
+/// The options of a single server, of a founder, and of a server that joins.
+const KINDS: [&str; 5] =
+    ["", "--members OWN", "--members OWN,127.0.0.1:1", "--peers 2=127.0.0.1:1", "--join 127.0.0.1:1"];
+
+fn entries(directory: &Path) -> usize {
+    fs::read_dir(directory).expect("a directory").count()
+}
+
+#[test]
+fn a_single_server_creates_no_store_below_a_missing_directory() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let volume = directory.path().join("volume").display().to_string();
+    for kind in &KINDS[..2] {
+        let said = refusal(directory.path(), &format!("--data {volume}/kv {kind}"));
+        assert!(said.contains("mount its volume") && said.contains(&format!("`mkdir -p '{volume}'`")), "{said}");
+        assert_eq!(entries(directory.path()), 0);
+    }
+}
+
+#[test]
+fn no_store_is_created_at_a_variable_that_was_not_expanded() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (kind, data) in KINDS.into_iter().zip(["${DATA_DIR}", "{{ data_dir }}", "$DATA/kv", "kv/$(POD)", "~/kv"]) {
+        fs::write(directory.path().join("config"), format!("data = {data}")).expect("a file");
+        let said = refusal(directory.path(), &format!("--config config {kind}"));
+        assert!(said.contains("variables are not expanded"), "{said}");
+        assert_eq!(entries(directory.path()), 1);
+    }
+}
+
+#[test]
+fn no_store_is_created_beside_the_files_of_redis() {
+    for (kind, file) in KINDS.into_iter().zip(["dump.rdb", "6379.rdb", "appendonly.aof", "appendonlydir", "dump.rdb"]) {
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join(file), "REDIS0010").expect("a file");
+        let said = refusal(directory.path(), &format!("--data . {kind}"));
+        assert!(said.contains(file) && said.contains("leasekv-server import"), "{said}");
+        assert_eq!(entries(directory.path()), 1);
+    }
+}
+
+#[test]
+fn a_member_with_only_a_standalone_password_creates_no_store_but_keeps_an_existing_one() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("password").display().to_string();
+    fs::write(&file, "secret").expect("a file");
+    for kind in &KINDS[2..] {
+        let options = format!("--data d --listen-standalone 127.0.0.1:0 --standalone-password-file password {kind}");
+        let said = refusal(directory.path(), &options);
+        assert!(said.contains("--password-file") && said.contains("--insecure"), "{said}");
+        assert_eq!(entries(directory.path()), 1);
+    }
+    let mut cluster = Cluster::with_data(2, &[STANDALONE, "--standalone-password-file", &file, "--insecure"]);
+    cluster.set_options(&["--standalone-password-file", &file]);
+    cluster.kill(0);
+    cluster.restart(0);
+    cluster.await_log(0, "every local user can read");
+    cluster.assert_works();
+}
+
+#[test]
+fn a_single_server_asks_for_the_standalone_password_at_both_ports() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("password").display().to_string();
+    fs::write(&file, "old").expect("a file");
+    let mut cluster = Cluster::start(1, &[STANDALONE, "--standalone-password-file", &file]);
+    let mut client = cluster.client(0);
+    client.submit(&["GET", "a"]).assert_starts_with("NOAUTH");
+    assert_eq!(client.submit(&["AUTH", "old"]), Value::ok());
+    await_reply("it leads", || client.submit(&["SET", "a", "kept"]), &Value::ok());
+
+    let dump = |options: &[&str], status| {
+        let mut command = child::command(PROGRAM);
+        run_with_status(command.args(["--dump", "--at", &cluster.running_addresses()]).args(options), status)
+    };
+    assert!(!dump(&[], 2).contains("kept"));
+    assert!(dump(&["--standalone-password-file", &file], 0).contains("kept"));
+
+    fs::write(&file, "new\nnewer\n").expect("a file");
+    cluster.signal(0, Signal::HUP);
+    await_reply("it has reloaded", || cluster.client(0).submit(&["AUTH", "newer"]), &Value::ok());
+    cluster.client(0).submit(&["AUTH", "old"]).assert_starts_with("WRONGPASS");
+
+    // After its next start, it would send no password to this member.
+    fs::write(&file, "new").expect("a file");
+    cluster.set_options(&["--password-file", &file]);
+    cluster.assert_cannot_join(&[], "restart it with --password-file");
+}
+
+/// Checks that nothing at or below `path` gives a permission to other users, or lacks one for the group.
+fn assert_private(path: &Path) {
+    let mode = fs::metadata(path).expect("it exists").permissions().mode() & 0o7777;
+    assert_eq!(mode, if path.is_dir() { 0o2770 } else { 0o660 }, "{path:?} has {mode:o}");
+    fs::read_dir(path).into_iter().flatten().flatten().for_each(|entry| assert_private(&entry.path()));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn new_files_are_for_their_owner_and_group_whatever_the_umask() {
+    let mut cluster = Cluster::launch(0, &[], None);
+    let position = cluster.add(free_addresses(1)[0]);
+    let data = cluster.data_dir(position);
+    fs::set_permissions(data.parent().expect("a parent"), Permissions::from_mode(0o2777)).expect("it is ours");
+    cluster.set_shell_prelude("umask 0;");
+    cluster.restart(position);
+    cluster.submit_with_retries(&["SET", "a", "1"]);
+    cluster.terminate(position);
+    assert!(data.join("history").is_dir());
+    assert_private(&data);
+}
