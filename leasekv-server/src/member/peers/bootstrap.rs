@@ -32,7 +32,8 @@ impl Peers {
         awaited.next()
     }
 
-    /// Forbids bootstrapping a cluster until every peer has reported an empty log.
+    /// Forbids bootstrapping a cluster until every peer has reported an empty log. A server always calls this. The
+    /// simulation does not, so that it also covers the clusters that earlier releases bootstrapped with a majority.
     pub fn await_all(&mut self) {
         self.awaits_all = true;
     }
@@ -54,11 +55,5 @@ impl Peers {
             peer.state = Some(Status { has_log, lacks_room: false });
             self.note_peer_has_log(has_log);
         }
-    }
-
-    /// The voters that have not reported whether they have data since this member started.
-    pub(crate) fn unheard_voters(&self) -> impl Iterator<Item = Id> {
-        let unheard = self.peers.iter().filter(|(_, peer)| peer.state.is_none());
-        unheard.map(|(id, _)| *id).filter(|id| self.members.is_voter(*id))
     }
 }

@@ -32,9 +32,8 @@
 //! - After `member recover`, a majority of the former members returns behind a network partition. They serve until they
 //!   reach the recovered member, and then exit. The recovered cluster lacks the writes that they have acknowledged.
 //! - All servers in an outdated `--members` list lose their directories. (A list becomes outdated when the cluster is
-//!   recovered, shrunk or enlarged.) Or a majority of a cluster with `--peers` loses its directories. The emptied
-//!   servers bootstrap a second cluster, and both clusters serve until an operator stops one. The server warns about
-//!   such options beforehand.
+//!   recovered, shrunk or enlarged.) The emptied servers bootstrap a second cluster, and both clusters serve until an
+//!   operator stops one. The server warns about such options beforehand.
 //! - An old cluster comes back after its backup was restored as a new cluster, or `member recover` is run on two
 //!   survivors or with `--force`. Both sides serve until an operator stops one.
 //! - All members start without their directories. No server can notice that. The only sign is that the metric

@@ -55,7 +55,7 @@ pub struct Peers {
     /// Whether any peer was ever seen with a non-empty log, which proves that the cluster has been bootstrapped.
     /// Survives restarts.
     pub(super) is_bootstrapped: bool,
-    /// Whether this member may bootstrap a cluster only after every peer has reported an empty log. `--members` sets
+    /// Whether this member may bootstrap a cluster only after every peer has reported an empty log. A server sets
     /// this. `is_bootstrapped` has the same effect, because a member whose own log is still empty then knows that a
     /// peer had data. If neither is set, an unreachable peer is assumed to be empty.
     pub(super) awaits_all: bool,

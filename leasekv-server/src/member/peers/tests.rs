@@ -685,7 +685,6 @@ fn a_member_is_below_a_version_only_if_that_is_known() {
     assert_eq!(below(&one), [None, Some(one.id)]);
     assert!(meet(&mut one, &mut two));
     assert_eq!(below(&one), [None, Some(two.id)]);
-    assert_eq!(Vec::from_iter(one.peers.unheard_voters()), [Id(3)]);
     // The first release sends no handshake.
     one.peers.note_link(Id(3), LinkState::Open);
     assert_eq!(below(&one)[0], Some(Id(3)));

@@ -61,9 +61,6 @@ const MAX_CATCH_UP: Duration = Duration::from_secs(5);
 pub(crate) const FIRST_START_GRACE: Duration = Duration::from_secs(60);
 /// Like [`FIRST_START_GRACE`], for the time that a restarted member may take to find the leader.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
-/// This long after the cluster's first election, a warning is logged for each initial voter that this member has not
-/// heard from.
-const INITIAL_VOTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
@@ -96,8 +93,6 @@ pub struct Node {
     was_ready: bool,
     /// Until this time, the states that are normal during startup are not logged as warnings.
     starts_until: Time,
-    /// When this member voted in its cluster's first election. Cleared once it has checked for absent initial voters.
-    bootstrapped_at: Option<Time>,
     /// Whether `--learner` is set, so that this member counts as ready although it is not a voter.
     may_be_learner: bool,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry). Changes are reported to
@@ -173,6 +168,8 @@ impl Node {
         };
         let mut node = Node::new(settings, clock, identity, directory, recovered, options, version)?;
         check(&node)?;
+        // Empty members cannot tell a first start from lost disks, so they bootstrap a cluster only if all are empty.
+        node.peers.await_all();
         let record = node.record_start();
         node.member.refuse_flushes(refuses_flush);
         node.member.set_quorum_reads(has_quorum_reads);
@@ -253,7 +250,6 @@ impl Node {
             logged_reason: None,
             was_ready: false,
             starts_until,
-            bootstrapped_at: None,
             may_be_learner: settings.is_learner,
             written: Default::default(),
             pending_peers_write: None,
@@ -265,10 +261,6 @@ impl Node {
             was_readable: false,
             frame: Vec::new(),
         };
-        // With `--members`, a cluster is bootstrapped only after every peer has reported an empty log.
-        if !settings.members.is_empty() {
-            node.peers.await_all();
-        }
         // A single server first polls the other addresses in `--members`, because another cluster may be running there.
         node.peers.evidence.awaits_listed = node.member.was_always_alone() && settings.members.len() > 1;
         Ok(node)
@@ -401,7 +393,6 @@ impl Node {
             serving_state => serving_state,
         };
         self.update_readiness();
-        self.warn_of_absent_initial_voters(now);
         if self.has_working_leader() {
             self.working_leader_at = Some(self.now());
         }
@@ -630,22 +621,6 @@ impl Node {
             None => info!("ready: member {} leads", self.last_leader),
         }
         self.logged_reason = unready;
-    }
-
-    /// Warns once if this member has helped to bootstrap a cluster without hearing from all initial voters. An absent
-    /// voter may hold the data of an earlier cluster, and there would then be two clusters.
-    fn warn_of_absent_initial_voters(&mut self, now: Time) {
-        if !self.member.has_log() {
-            self.bootstrapped_at = self.member.consensus().voted_for().map(|_| now);
-        } else if self.bootstrapped_at.take_if(|at| now.since(*at) >= INITIAL_VOTER_TIMEOUT).is_some() {
-            for id in self.peers.unheard_voters() {
-                warn!(
-                    "this cluster was founded without member {id}. If that member has data, there are now two \
-                     clusters, and both may grant the same lock. With --members instead of --peers, a cluster is \
-                     bootstrapped only if all members have empty directories"
-                );
-            }
-        }
     }
 
     /// Waits for pending disk writes before the process exits. Gives up if the disk hangs, which is safe because writes

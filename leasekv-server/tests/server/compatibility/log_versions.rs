@@ -101,8 +101,7 @@ fn a_held_cluster_works_without_the_newer_commands_and_then_switches() {
     let mut cluster = Cluster::held_at_version_5();
     // One member with the option is enough.
     cluster.set_options(&[]);
-    let new = cluster.join();
-    cluster.run_member(&format!("add {}", cluster.address(new)));
+    cluster.grow(&["--hold-version"]);
     let backup = cluster.dump(0);
     for leader in 1..=2 {
         cluster.run_member(&format!("transfer {leader}"));

@@ -313,8 +313,7 @@ fn a_held_cluster_keeps_the_format_and_the_count_of_memory_of_0_4_0_until_it_swi
     cluster.submit_with_retries(&["SET", "first", "kept"]);
     // One member with the option is enough.
     cluster.set_options(&[]);
-    let new = cluster.join();
-    cluster.run_member(&format!("add {}", cluster.address(new)));
+    cluster.grow(&["--hold-version"]);
     assert_contents_of_0_4_0(&cluster);
     assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [7; 2]);
     let before = used_memory(&cluster);
@@ -377,8 +376,7 @@ fn a_held_cluster_keeps_its_format_while_members_change() {
     // One member with the option is enough.
     cluster.set_options(&[]);
     for _ in 0..2 {
-        let new = cluster.join();
-        cluster.run_member(&format!("add {}", cluster.address(new)));
+        cluster.grow(&["--hold-version"]);
     }
     let script = "return redis.call('HSET', 'first', 'a', 1)";
     cluster.submit_with_retries(&["DEL", "first"]);

@@ -119,6 +119,8 @@ fn a_server_joins_once_its_advertised_address_is_corrected() {
     cluster.restart_with(new, &["--join", &join, "--advertise", &addresses[1].to_string()]);
     cluster.terminate(new);
     cluster.restart_with(new, &["--join", &join]);
+    cluster.await_value(new, "first", "kept");
+    cluster.list_learners(&[]);
     cluster.run_member("add 2");
     cluster.assert_works();
 }
@@ -137,7 +139,7 @@ fn a_member_that_is_emptied_before_the_first_election_takes_part() {
     std::thread::sleep(std::time::Duration::from_secs(2));
     cluster.terminate(1);
     fs::remove_dir_all(cluster.data_dir(1)).expect("a directory");
-    (1..3).for_each(|position| cluster.restart(position));
+    (1..5).for_each(|position| cluster.restart(position));
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
     (0..3).for_each(|position| cluster.await_value(position, "a", "1"));
 }
@@ -157,6 +159,7 @@ fn a_learner_is_ready_only_if_it_is_meant_to_stay_one() {
     await_readiness(addresses[1], " 200 ");
     cluster.terminate(new);
     cluster.restart_with(new, &["--http", &http]);
+    cluster.list_learners(&[]);
     cluster.run_member("add 2");
     await_readiness(addresses[1], " 200 ");
 }

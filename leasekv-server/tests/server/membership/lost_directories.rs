@@ -189,7 +189,7 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
 }
 
 #[test]
-fn two_new_members_found_a_cluster_and_the_third_joins_later() {
+fn two_new_members_wait_for_the_third() {
     let mut three = ProbedCluster { cluster: Cluster::start(3, &[]).with_peers(), http: free_addresses(3) };
     for position in 0..3 {
         three.cluster.kill(position);
@@ -197,8 +197,9 @@ fn two_new_members_found_a_cluster_and_the_third_joins_later() {
     }
     three.restart(0);
     three.restart(1);
-    assert_eq!(three.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+    wait_until("it waits", || three.get_ready(0).contains("member 0003 has not reported yet").then_some(()));
     three.restart(2);
+    assert_eq!(three.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
     wait_until("it is ready", || three.get_ready(2).contains(" 200 ").then_some(()));
     three.await_key(2, "a");
 }

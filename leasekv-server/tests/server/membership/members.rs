@@ -128,8 +128,7 @@ fn a_single_server_grows_and_shrinks_with_all_its_databases() {
     };
     in_database(&cluster, &["SET", "a", "five"]);
     for _ in 0..2 {
-        let new = cluster.join();
-        cluster.run_member(&format!("add {}", cluster.address(new)));
+        cluster.grow(&[]);
     }
     cluster.assert_works();
     for old in 0..2 {
@@ -145,14 +144,35 @@ fn a_single_server_grows_and_shrinks_with_all_its_databases() {
 }
 
 #[test]
+fn a_single_server_gets_a_second_voter_only_once_its_options_name_one() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let new = cluster.join();
+    let mut addresses = [0, new].map(|position| cluster.address(position).to_string());
+    addresses.sort();
+    cluster.assert_member_fails("add 2", 1, &format!("Restart it with `members = {}`", addresses.join(", ")));
+    assert!(cluster.run_member("list").contains("learner"));
+    cluster.list_learners(&[]);
+    cluster.run_member("add 2");
+    cluster.assert_works();
+}
+
+#[test]
+fn a_single_server_without_a_list_can_be_replaced() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.join();
+    cluster.run_member("replace 1 2");
+    cluster.assert_leaves(0);
+    cluster.assert_works();
+}
+
+#[test]
 fn a_new_member_gets_keys_and_members_from_a_snapshot() {
     let mut cluster = Cluster::with_data(1, &[]);
     let large = "x".repeat(1_000_000);
     for _ in 0..50 {
         assert_eq!(cluster.submit_with_retries(&["SET", "large", &large]), Value::ok());
     }
-    let new = cluster.join();
-    cluster.run_member("add 2");
+    let new = cluster.grow(&[]);
     cluster.await_log(new, "installing a snapshot");
     assert!(!cluster.log(new).contains("directory is empty"));
     cluster.kill(new);
@@ -164,8 +184,7 @@ fn a_new_member_gets_keys_and_members_from_a_snapshot() {
 #[test]
 fn a_server_joins_only_the_cluster_that_it_names() {
     let mut cluster = Cluster::with_data(1, &["--cluster", &"a".repeat(32)]);
-    cluster.join();
-    cluster.run_member("add 2");
+    cluster.grow(&[]);
     cluster.set_options(&[]);
     cluster.join();
     cluster.run_member("add 3");
@@ -181,7 +200,7 @@ fn a_server_refuses_connections_until_it_can_answer() {
     cluster.spawn(new, &["--join", &cluster.address(0).to_string()]);
     cluster.await_log(new, "waiting to join");
     assert!(Client::connect(cluster.address(new)).is_err());
-    cluster.restart(0);
+    cluster.restart_with(0, &["--members", &format!("{},{}", cluster.address(0), cluster.address(new))]);
     cluster.run_member(&format!("add {}", cluster.address(new)));
     cluster.assert_works();
 }
@@ -197,6 +216,7 @@ fn members_change_with_a_password_and_tls() {
     fs::write(&config, text).expect("a file");
     let mut cluster = Cluster::start_with(1, &["--config", &config], Some(authority.client_config()));
     cluster.join();
+    cluster.list_learners(&[]);
     cluster.assert_member_fails("add 2 --timeout 1", 1, "--tls-ca");
     cluster.assert_member_fails(&format!("add 2 --tls-ca {ca}"), 1, "needs its password");
     cluster.run_member(&format!("add 2 --tls-ca {ca} --password-file {password}"));

@@ -43,6 +43,20 @@ impl Cluster {
         (0..2).for_each(|position| self.wipe(position));
     }
 
+    /// Lets the first two servers, which run with empty directories, found a second cluster. The third starts without
+    /// its volume for that, and is then stopped and gets its directory back.
+    pub(crate) fn found_with_a_stand_in(&mut self) {
+        let (data, aside) = (self.data_dir(2), self.data_dir(2).with_extension("aside"));
+        fs::rename(&data, &aside).expect("a directory");
+        self.restart(2);
+        self.submit_with_retries(&["DEL", "none"]);
+        let is_ready = |position| self.client(position).submit(&["INFO"]).text().contains("\nready:1");
+        wait_until("all are ready", || (0..3).all(is_ready).then_some(()));
+        self.kill(2);
+        self.wipe(2);
+        fs::rename(aside, data).expect("a directory");
+    }
+
     pub(crate) fn wipe(&self, position: usize) {
         fs::remove_dir_all(self.data_dir(position)).expect("a directory");
     }
@@ -136,26 +150,33 @@ fn the_change_to_members_is_refused_while_the_log_lacks_the_addresses() {
     cluster.await_log(0, "Keep the options of that start");
 }
 
-/// Lets two members with `--peers` found a second cluster, and then starts the survivor of the first.
-fn second_cluster_with_a_survivor(options: &[&str]) -> (Cluster, Vec<SocketAddr>) {
-    let mut cluster = Cluster::with_data(3, options).with_peers();
+#[test]
+fn peers_found_no_second_cluster_after_a_power_cut() {
+    let mut cluster = Cluster::with_data(3, &[]).with_peers();
     cluster.lose_the_majority();
     let probes = cluster.restart_two_with_probes();
-    await_readiness(&probes, 200, "");
-    cluster.submit_with_retries(&["SET", "first", "second"]);
-    (0..2).for_each(|position| cluster.await_log(position, "WARN ] this cluster was founded without member 0003"));
+    await_readiness(&probes, 503, "member 0003 has not reported yet whether it has data");
+    // The request waits four seconds for a leader, in which the two would have elected one.
+    cluster.client(0).submit(&LOCK).assert_starts_with("CLUSTERDOWN");
     cluster.restart(2);
-    await_readiness(&probes, 503, "run `leasekv-server member recover` at member 0003");
-    (0..2).for_each(|position| cluster.await_log(position, "WARN ] not ready: member 0003 runs with the data"));
-    cluster.await_log(2, "run `leasekv-server member recover` here");
-    (cluster, probes)
+    await_readiness(&probes, 503, "member 0003 has a record of an earlier one");
+    (0..3).for_each(|position| cluster.kill(position));
+    cluster.recover(2, "recover");
+    cluster.restart(2);
+    assert_eq!(cluster.submit_with_retries(&LOCK), Value::Null);
 }
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn a_second_cluster_is_not_ready_and_the_survivors_data_can_be_kept() {
+fn the_survivors_data_can_be_kept_after_a_second_cluster_was_founded() {
     for options in [&[][..], &["--hold-version"]] {
-        let (mut cluster, _) = second_cluster_with_a_survivor(options);
+        let mut cluster = Cluster::with_data(3, options).with_peers();
+        cluster.lose_the_majority();
+        (0..2).for_each(|position| cluster.restart(position));
+        cluster.found_with_a_stand_in();
+        cluster.submit_with_retries(&["SET", "first", "second"]);
+        cluster.restart(2);
+        cluster.await_log(2, "run `leasekv-server member recover` here");
         (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
         cluster.recover(2, "recover");
         (0..2).for_each(|position| cluster.wipe(position));
@@ -164,17 +185,6 @@ fn a_second_cluster_is_not_ready_and_the_survivors_data_can_be_kept() {
         cluster.assert_works();
         assert_ne!(cluster.submit_with_retries(&LOCK), Value::ok());
     }
-}
-
-#[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn a_second_cluster_is_ready_once_the_survivor_has_stopped_and_takes_it_in_empty() {
-    let (mut cluster, probes) = second_cluster_with_a_survivor(&[]);
-    cluster.terminate(2);
-    await_readiness(&probes, 200, "");
-    cluster.wipe(2);
-    cluster.restart(2);
-    cluster.await_value(2, "first", "second");
 }
 
 /// Recovers the third member while the others are down. They come back first, and serve until it starts.
@@ -240,12 +250,30 @@ fn a_forced_recovery_ends_nobody_even_after_an_ordinary_one() {
 }
 
 #[test]
+fn an_empty_server_names_the_former_member_that_it_waits_for() {
+    let mut cluster = Cluster::listed(&[]);
+    cluster.found();
+    [0, 2].into_iter().for_each(|position| cluster.kill(position));
+    cluster.recover(2, "recover --force");
+    cluster.restart(2);
+    cluster.wipe(0);
+    let probe = free_addresses(1);
+    wait_until("it has an ID", || cluster.client(2).submit(&["INFO"]).text().contains("cluster_id:").then_some(()));
+    cluster.restart_with(0, &["--http", &probe[0].to_string()]);
+    let (recovered, former) = (cluster.address(2), cluster.address(1));
+    await_readiness(&probe, 503, &format!("`member recover` at {recovered}, stop the former member 0002 at {former},"));
+    cluster.kill(1);
+    cluster.assert_works();
+}
+
+#[test]
 fn a_recovered_member_does_not_end_another_cluster_with_the_same_ids() {
     for options in [&[][..], &["--hold-version"]] {
         let mut cluster = Cluster::with_data(3, options).with_peers();
         cluster.lose_the_majority();
         cluster.recover(2, "recover");
         (0..2).for_each(|position| cluster.restart(position));
+        cluster.found_with_a_stand_in();
         cluster.submit_with_retries(&["SET", "a", "0"]);
         assert_the_others_go_on(&mut cluster);
     }

@@ -126,13 +126,16 @@ impl Cluster {
                 if way == Way::Recovered {
                     (0..3).for_each(|position| cluster.kill(position));
                     cluster.offline("member recover", 0);
-                    cluster.set_members(&[cluster.address(0)]);
+                    cluster.set_members(&[]);
                     cluster.restart(0);
                 }
-                for _ in 0..2 {
-                    let new = cluster.join();
-                    assert!(cluster.run_member(&format!("add {}", cluster.address(new))).contains("has a vote"));
+                (0..2).for_each(|_| _ = cluster.grow(&[]));
+                // The first server goes back to the options from before it grew.
+                cluster.kill(0);
+                if way == Way::Recovered {
+                    cluster.set_members(&[cluster.address(0)]);
                 }
+                cluster.restart(0);
             }
         }
         cluster.running().for_each(|position| cluster.await_value(position, "first", "kept"));
@@ -235,9 +238,9 @@ fn play(way: Way, options: Options, directory: Directory, is_partitioned: bool) 
     println!("{way:?} {options:?} {directory:?}, partitioned: {is_partitioned}");
     let expected = TABLE.iter().find(|row| (row.0, row.1) == (way, options)).expect("a row").2[directory as usize];
     let mut cluster = Cluster::built(way);
-    if options == Options::Outdated || way == Way::Peers {
+    if options == Options::Outdated {
         cluster.await_log(0, UNSAFE_OPTIONS);
-    } else {
+    } else if way != Way::Peers {
         cluster.list_running();
     }
     cluster.stop_and_copy(0);

@@ -190,6 +190,7 @@ fn each_side_of_a_split_brain_has_its_own_members_and_keys() {
     (0..3).for_each(|position| cluster.kill(position));
     (0..2).for_each(|position| cluster.wipe(position));
     (0..2).for_each(|position| cluster.restart(position));
+    cluster.found_with_a_stand_in();
     cluster.submit_with_retries(&["SET", "second", "cluster"]);
     cluster.restart(2);
     let mut emptied = [0, 1].map(|position| cluster.address(position).to_string());

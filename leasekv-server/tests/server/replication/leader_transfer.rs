@@ -41,12 +41,8 @@ fn only_a_voter_that_responds_can_take_over() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.assert_member_fails("transfer", 1, "the only one with a vote");
     cluster.client(0).submit(FAILOVER).assert_starts_with("NOGOODSLAVE ");
-    for id in 2..=4 {
-        cluster.join();
-        if id < 4 {
-            cluster.run_member(&format!("add {id}"));
-        }
-    }
+    (0..2).for_each(|_| _ = cluster.grow(&[]));
+    cluster.join();
     cluster.assert_member_fails("transfer 4", 1, "is a learner");
     cluster.assert_member_fails("transfer 9", 1, "there is no member 0009");
     cluster.assert_member_fails("replace 4 3", 1, "is not new");

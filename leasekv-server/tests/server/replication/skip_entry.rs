@@ -77,8 +77,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
 
     // The new member has little memory, too.
     cluster.restart(0);
-    let new = cluster.join();
-    cluster.run_member(&format!("add {}", cluster.address(new)));
+    cluster.grow(&[]);
     cluster.assert_works();
     assert_eq!(cluster.submit_with_retries(&["EXISTS", "big1"]), Value::Integer(0));
     assert!(!cluster.log(0)[log.len()..].contains("--skip-entry"));

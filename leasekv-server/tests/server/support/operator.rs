@@ -57,6 +57,25 @@ impl Cluster {
         position
     }
 
+    /// Restarts the first server, which is the only voter, with all running servers in `--members` and with `options`.
+    /// `member add` demands that. Its later starts have no list again.
+    pub(crate) fn list_learners(&mut self, options: &[&str]) {
+        let members = self.running_addresses();
+        assert!(self.terminate(0).success());
+        self.restart_with(0, &[&["--members", &members], options].concat());
+    }
+
+    /// Starts a new server, and gives it a vote as the manual says. Returns its index. `options` are for the first
+    /// server, if that has to be restarted.
+    pub(crate) fn grow(&mut self, options: &[&str]) -> usize {
+        let new = self.join();
+        if self.running().count() == 2 {
+            self.list_learners(options);
+        }
+        assert!(self.run_member(&format!("add {}", self.address(new))).contains("has a vote"));
+        new
+    }
+
     /// Runs a command of `leasekv-server member` that must succeed.
     #[track_caller]
     pub(crate) fn run_member(&self, line: &str) -> String {

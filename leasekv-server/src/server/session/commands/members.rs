@@ -54,7 +54,8 @@ use crate::member::goal::{Goal, GoalError, Health};
 use crate::member::peers::handshake::DiskState;
 use crate::member::peers::split_brain::ServingState;
 use crate::redis::Error;
-use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
+use crate::server::config::settings::{Password, Settings, is_local, read_address, read_addresses, read_id};
+use crate::server::process::bootstrap_risk;
 use crate::server::process::checkpoints::Question;
 use crate::server::process::node::Node;
 use crate::server::session::shared::Shared;
@@ -206,7 +207,15 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
                 None => Goal::Add(learner),
             }
         }
-        ["ADD", learner] => Goal::Add(learner_id(learner, None)?),
+        ["ADD", learner] => {
+            let (learner, node) = (learner_id(learner, None)?, &shared.node);
+            match bootstrap_risk::refusal_to_grow(&shared.settings, node) {
+                Some(reason) if node.member.members().peers().contains(&learner) => {
+                    return Err(GoalError::Refused(reason));
+                }
+                _ => Goal::Add(learner),
+            }
+        }
         ["REMOVE", old] => Goal::Remove(id(old)?),
         ["REPLACE", old, learner] => Goal::Replace { old: id(old)?, new: learner_id(learner, read_id(old))? },
         _ => return Err(invalid()),
@@ -299,6 +308,8 @@ fn check_connectivity(address: &str, shared: &Shared) -> Result<(), String> {
         Err(format!(
             "the server at {own} cannot check the certificates of other members: restart it with --tls-ca FILE"
         ))
+    } else if shared.settings.password.as_ref().is_some_and(Password::is_shared) {
+        Err(format!("the server at {own} has no password for members: restart it with --password-file FILE"))
     } else if own.parse().is_ok_and(|own: SocketAddr| own.ip().is_unspecified()) {
         Err(format!(
             "the server listens on {own}, which other members cannot connect to: restart it with --advertise HOST:PORT"
