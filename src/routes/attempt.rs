@@ -37,11 +37,22 @@ pub(crate) struct Attempt {
 pub(crate) enum RetryDecision {
     /// Retry in full: resend the unacknowledged entries and ask for a response.
     Retry,
-    /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
-    /// decision at once, because further retries may be due.
-    Copy,
-    /// Do not resend yet. A retry costs messages, and the clients have not waited long enough to justify that cost.
-    Wait,
+    /// Retry in full, because more copies are due than there are followers for them. A second copy to one follower
+    /// would cost about as much, and would bring no acknowledgement.
+    RetryForCopies,
+    /// Do not retry in full yet. That costs messages, and the clients have not waited long enough to justify the cost.
+    /// Only send `copies` followers the unacknowledged entries, without asking for a response. That helps the entries
+    /// survive if the leader fails.
+    Wait { copies: usize },
+}
+
+/// How many cheap retries the leader may make.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopyLimits {
+    /// The limit for the newest entry, including the copies that were sent before.
+    pub per_entry: u32,
+    /// The number of followers that can be sent a copy now.
+    pub at_once: usize,
 }
 
 impl Attempt {
@@ -64,7 +75,6 @@ impl Attempt {
     /// updated retry state.
     ///
     /// - `retry`: the cost and benefit of resending to enough followers for a quorum, and asking for a response.
-    /// - `may_copy`: whether the entries may instead be resent to a single follower, without a response.
     /// - `price`: how much client waiting time a message must save to be worth sending.
     /// - `timeout`: the minimum wait before the next decision.
     pub(crate) fn decide_retry(
@@ -72,22 +82,24 @@ impl Attempt {
         now: Time,
         model: &RetryModel,
         retry: RetryEstimate,
-        may_copy: bool,
+        limits: CopyLimits,
         price: Duration,
         timeout: Duration,
     ) -> (RetryDecision, Attempt) {
         let expected = self.began + model.expected_wait(now.since(self.began));
         let retry_from = self.began + model.break_even_wait(retry, price).min(MAX_POSTPONEMENT);
-        let copy_from = may_copy.then(|| self.sent_at + model.copy_break_even_wait(price));
+        // When each further copy is worth its message. Each one lowers the risk, so these times rise.
+        let copy_times = (self.copies..limits.per_entry)
+            .map(|copies| self.sent_at + RetryModel { copies, ..*model }.copy_break_even_wait(price));
+        let due_by = now.max(self.sent_at + model.expected_gap());
+        let copies = copy_times.clone().take_while(|&at| at <= due_by).count();
+        let is_early = expected < retry_from;
         let mut after = *self;
-        if expected < retry_from {
-            if copy_from.is_some_and(|from| from <= now.max(self.sent_at + model.expected_gap())) {
-                after.copies = self.copies.saturating_add(1);
-                return (RetryDecision::Copy, after);
-            }
-            let soonest = copy_from.map_or(retry_from, |from| from.min(retry_from));
+        if is_early && copies <= limits.at_once {
+            after.copies += copies as u32;
+            let soonest = copy_times.clone().nth(copies).map_or(retry_from, |at| at.min(retry_from));
             after.retry_at = soonest.max(now + timeout);
-            return (RetryDecision::Wait, after);
+            return (RetryDecision::Wait { copies }, after);
         }
         after.failures = self.failures.saturating_add(1);
         after.newest_sends = self.newest_sends.saturating_add(1);
@@ -97,6 +109,6 @@ impl Attempt {
             after.delay = (4 * self.delay).max(MIN_BACK_OFF).min(model.retry_max);
         }
         after.retry_at = now + after.delay;
-        (RetryDecision::Retry, after)
+        (if is_early { RetryDecision::RetryForCopies } else { RetryDecision::Retry }, after)
     }
 }

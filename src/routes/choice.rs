@@ -63,17 +63,19 @@ fn has_acknowledged(progress: &Progress) -> bool {
     progress.matched > Index::ZERO
 }
 
-/// The least recently contacted follower. Followers that seem to have failed, or have acknowledged nothing in this
-/// term, are a last resort.
-pub(super) fn next_in_turn<'a>(
-    followers: impl Iterator<Item = (Id, &'a Progress)>,
+/// The followers that can be sent a copy at this instant, the least recently contacted first. Followers that seem to
+/// have failed, or have acknowledged nothing in this term, are chosen only if all are like that.
+pub(super) fn for_copies<'a>(
+    followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
+    now: Time,
     delivery: DeliveryRate,
-) -> Option<Id> {
-    let order = followers.map(|(id, progress)| {
-        let doubtful = seems_dead(progress, delivery) || !has_acknowledged(progress);
-        (doubtful, progress.contact.sent_at, id)
-    });
-    order.min().map(|(.., id)| id)
+) -> Vec<Id> {
+    let is_trusted = |progress: &Progress| has_acknowledged(progress) && !seems_dead(progress, delivery);
+    let trusts_none = !followers.clone().any(|(_, progress)| is_trusted(progress));
+    let chosen = followers.filter(|(_, it)| (trusts_none || is_trusted(it)) && it.contact.sent_at != now);
+    let mut order: Vec<_> = chosen.map(|(id, progress)| (progress.contact.sent_at, id)).collect();
+    order.sort_unstable();
+    order.into_iter().map(|(_, id)| id).collect()
 }
 
 /// The followers that have not yet acknowledged index `last`. Omits followers that seem dead, unless they are needed to

@@ -37,9 +37,11 @@ pub mod options;
 mod silence;
 mod worth;
 
+use std::time::Duration;
+
 use ::log::{Level, debug, info, log_enabled};
 
-use attempt::{Attempt, RetryDecision};
+use attempt::{Attempt, CopyLimits, RetryDecision};
 use delivery::DeliveryRate;
 use intervals::EntryIntervals;
 use options::{MAX_IDLE, MAX_STALL, MAX_STALL_ON_LONG_ROUTES, MAX_STALL_ON_ROUTES};
@@ -231,10 +233,10 @@ impl Routes {
         consensus.set_clock(now);
         self.log_doubt(consensus);
         self.catch_up(consensus);
-        self.send_commit_to_answerer(consensus);
+        let told = self.send_commit_to_answerer(consensus);
         self.dispatch(consensus);
         self.retry(consensus);
-        self.poll(consensus);
+        self.poll(consensus, told);
         let in_doubt = self.doubts_quorum(consensus);
         consensus.send_heartbeats(in_doubt);
         self.note_silence(consensus);
@@ -388,21 +390,20 @@ impl Routes {
     }
 
     /// If a follower has the job of answering clients, keeps its commit index up to date. The follower can answer a put
-    /// only when it knows that the put is committed.
-    fn send_commit_to_answerer<C: Command>(&self, consensus: &mut Consensus<C>) {
+    /// only when it knows that the put is committed. Returns the follower if it is sent an append.
+    fn send_commit_to_answerer<C: Command>(&self, consensus: &mut Consensus<C>) -> Option<Id> {
         let commit = consensus.log().commit_index();
-        let Some((awaited, _)) = self.awaited_answerer.filter(|(_, from)| *from <= commit) else {
-            return;
-        };
+        let (awaited, _) = self.awaited_answerer.filter(|(_, from)| *from <= commit)?;
         let replicator = consensus.replicator();
         let progress = replicator.and_then(|replicator| replicator.find(awaited));
         // A follower that is receiving a snapshot gets the commit index from the snapshot.
         let lacks_it = |it: &Progress| it.sent_commit < commit && it.transfer().is_none();
         if !progress.is_some_and(lacks_it) {
-            return;
+            return None;
         }
         debug!("telling {awaited} of the commit, so that it answers its puts");
         self.send(consensus, &[awaited], true);
+        Some(awaited)
     }
 
     /// Sends the entries that were appended since the last call.
@@ -462,13 +463,15 @@ impl Routes {
         }
     }
 
-    /// Whether some follower that seems alive has not yet been sent a message at the current instant.
+    /// Whether some follower that a route would prefer has not yet been sent a message at the current instant. If
+    /// there is none, a further route would repeat an earlier one.
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
-        let is_unserved = |progress: &Progress| {
-            progress.contact.sent_at != consensus.now() && !choice::seems_dead(progress, self.delivery)
+        let is_unserved = |(id, progress): (Id, &Progress)| {
+            progress.contact.sent_at != consensus.now()
+                && progress.transfer().is_none()
+                && !self.seems_away(consensus, id)
         };
-        let replicator = consensus.replicator();
-        replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
+        consensus.replicator().is_some_and(|it| it.followers().any(is_unserved))
     }
 
     /// Handles the retry timer: resends the entries that have not reached a quorum.
@@ -487,26 +490,25 @@ impl Routes {
         if !std::mem::replace(&mut attempt.has_failed, true) {
             self.delivery.note(false, self.options.remembered_attempts);
         }
-        let mut attempt = *attempt;
+        let attempt = *attempt;
         let method = self.method(consensus);
         let price = self.options.message_price;
-        let followers = consensus.members().peers().len() as u32;
-        loop {
-            let model = self.retry_model(consensus, attempt);
-            let retry = self.estimate(consensus, &model, method);
-            let may_copy = method == RetryMethod::Route && attempt.copies < followers;
-            let (next, after) = attempt.decide_retry(now, &model, retry, may_copy, price, timeout);
-            log_retry(consensus, &attempt, next, method);
-            attempt = after;
-            self.attempt = Some(attempt);
-            match (next, method) {
-                (RetryDecision::Copy, _) => self.send_copy(consensus),
-                (RetryDecision::Retry, RetryMethod::Route) => {
-                    break self.send_route(consensus, self.route_end(consensus));
-                }
-                (RetryDecision::Retry, RetryMethod::Direct { .. }) => break self.send_to_lagging(consensus),
-                (RetryDecision::Wait, _) => break,
+        let model = self.retry_model(consensus, attempt);
+        let retry = self.estimate(consensus, &model, method);
+        let receivers = consensus.replicator().map(|it| choice::for_copies(it.followers(), now, self.delivery));
+        let receivers = receivers.unwrap_or_default();
+        let per_entry = if method == RetryMethod::Route { consensus.members().peers().len() as u32 } else { 0 };
+        let limits = CopyLimits { per_entry, at_once: receivers.len() };
+        let (decision, after) = attempt.decide_retry(now, &model, retry, limits, price, timeout);
+        self.attempt = Some(after);
+        log_retry(consensus, &attempt, decision, method);
+        log_wait(consensus, &after, decision, price);
+        match (decision, method) {
+            (RetryDecision::Wait { copies }, _) => {
+                receivers[..copies].iter().for_each(|&id| self.send(consensus, &[id], false));
             }
+            (_, RetryMethod::Route) => self.send_route(consensus, self.route_end(consensus)),
+            (_, RetryMethod::Direct { .. }) => self.send_to_lagging(consensus),
         }
     }
 
@@ -535,16 +537,6 @@ impl Routes {
             RetryMethod::Direct { .. } => model.estimate_direct(self.lagging_followers(consensus).len()),
         }
     }
-
-    /// A cheap retry: sends the pending entries to one follower, without asking for a response. The extra copy helps
-    /// the entries survive if the leader fails.
-    fn send_copy<C: Command>(&self, consensus: &mut Consensus<C>) {
-        let replicator = consensus.replicator();
-        let next = replicator.and_then(|it| choice::next_in_turn(it.followers(), self.delivery));
-        if let Some(id) = next {
-            self.send(consensus, &[id], false);
-        }
-    }
 }
 
 /// The first entry that a quorum may lack, for the log. A new leader has no acknowledgements, even of committed entries.
@@ -558,8 +550,10 @@ fn log_retry<C: Command>(consensus: &Consensus<C>, attempt: &Attempt, decision: 
         return;
     }
     let (action, reason) = match (decision, method) {
-        (RetryDecision::Wait, _) => return,
-        (RetryDecision::Copy, _) => ("one more copy", "in case this leader fails"),
+        (RetryDecision::Wait { copies: 0 }, _) => return,
+        (RetryDecision::Wait { copies: 1 }, _) => ("one more copy", "in case this leader fails"),
+        (RetryDecision::Wait { .. }, _) => ("more copies", "in case this leader fails"),
+        (RetryDecision::RetryForCopies, _) => ("a new route", "more copies are due than there are followers for them"),
         (_, RetryMethod::Direct { reason }) => ("direct appends", reason),
         // The response was a refusal, came from too few followers, or acknowledged only earlier entries.
         (_, RetryMethod::Route) if attempt.failures == 0 => {
@@ -569,6 +563,20 @@ fn log_retry<C: Command>(consensus: &Consensus<C>, attempt: &Attempt, decision: 
     };
     let (ms, index) = (consensus.now().since(attempt.began).as_millis(), first_unacknowledged(consensus));
     debug!("retry after {ms} ms without a quorum for index {index}: {action} ({reason})");
+}
+
+/// Explains a wait that is longer than the timeout for a response. `attempt` is the state after `decision`.
+fn log_wait<C: Command>(consensus: &Consensus<C>, attempt: &Attempt, decision: RetryDecision, price: Duration) {
+    let wait = attempt.retry_at.since(consensus.now());
+    let (ms, index) = (wait.as_millis(), first_unacknowledged(consensus));
+    if matches!(decision, RetryDecision::Wait { .. }) {
+        debug!(
+            "waiting {ms} ms to send index {index} again, or until the next entry or held get: an earlier retry would \
+             save too little time for its messages (message_price={price:?})"
+        );
+    } else if wait > consensus.response_timeout() {
+        debug!("waiting {ms} ms to send index {index} again: backing off, because followers may have failed");
+    }
 }
 
 /// If `message` acknowledges or rejects an append, returns the time at which the leader sent that append.

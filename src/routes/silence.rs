@@ -73,13 +73,17 @@ impl Routes {
     }
 
     /// Asks the followers that may owe answers for their applied index, which shows the puts that they have answered.
-    pub(super) fn poll<C: Command>(&mut self, consensus: &mut Consensus<C>) {
+    ///
+    /// `told` has just been sent the commit index. A poll would be the same message, so that one counts as its poll.
+    pub(super) fn poll<C: Command>(&mut self, consensus: &mut Consensus<C>, told: Option<Id>) {
         let now = consensus.now();
         for id in self.owing.clone() {
             if self.next_poll(consensus, id).is_none_or(|at| now < at) {
                 continue;
             }
-            self.send(consensus, &[id], true);
+            if told != Some(id) {
+                self.send(consensus, &[id], true);
+            }
             self.note_silence(consensus);
             if let Some(silent) = self.silent.iter_mut().find(|silent| silent.id == id) {
                 (silent.polls, silent.polled_at) = (silent.polls + 1, now);

@@ -14,7 +14,8 @@ struct Line {
 
 /// The log of each replica, in a few runs with crashes, partitions and lost messages.
 fn logs() -> Vec<Vec<Line>> {
-    let runs = [("crash-3", "7"), ("advanced-4", "1"), ("advanced-2", "5"), ("partition-3", "2")];
+    let runs =
+        [("crash-3", "7"), ("advanced-4", "1"), ("advanced-2", "5"), ("partition-3", "2"), ("advanced-2", "700007")];
     let logs = runs.into_iter().flat_map(|(test, seed)| {
         let mut command = child::command(simulator());
         command.env("RUST_LOG", "debug").args([test, "--virtual", "--seed", seed, "-c"]);
@@ -98,5 +99,27 @@ fn a_retry_blames_a_response_only_if_one_has_come_since_the_last_route() {
     check_each("the last response did not complete", |_, earlier| {
         let last = earlier.iter().rfind(|it| it.text.starts_with("route ") || it.text.contains(" append_response "));
         last.is_some_and(|it| it.text.starts_with("<- "))
+    });
+}
+
+#[test]
+fn no_follower_is_sent_the_same_append_twice_in_one_step() {
+    check_each(" append term=", |line, earlier| {
+        let mut of_step =
+            earlier.iter().rev().take_while(|it| it.seconds == line.seconds && it.text.starts_with("-> "));
+        !line.text.starts_with("-> ") || of_step.all(|it| it.text != line.text)
+    });
+}
+
+#[test]
+fn a_late_retry_comes_when_the_log_has_announced_it() {
+    check_each("retry after ", |line, earlier| {
+        let is_cause = |it: &&Line| ["<- ", "-> ", "waiting "].iter().any(|start| it.text.starts_with(start));
+        let wait = earlier.iter().rfind(|it| it.text.starts_with("waiting ") && it.text.contains(" ms to send index "));
+        let is_announced = wait.is_some_and(|wait| {
+            let ms: f64 = word_after(wait, "waiting ").parse().unwrap();
+            (wait.seconds + ms / 1e3 - line.seconds).abs() < 0.005
+        });
+        is_announced || earlier.iter().rfind(is_cause).is_some_and(|it| line.seconds - it.seconds < 0.02)
     });
 }
