@@ -98,6 +98,7 @@ impl ApplyHooks for Answering<'_> {
         let last_writes =
             LazyCell::new(|| BTreeMap::from_iter(writes.map(|(write, number)| (write.connection, number))));
         let mut number = 0;
+        self.clients.returns.skip(proposal.logged.start);
         run_each(keyspace, next, |keyspace, spec, args, request| {
             number += 1;
             // If too many replies are unsent, the read is paused, and runs in a later iteration of the event loop. A
@@ -105,6 +106,9 @@ impl ApplyHooks for Answering<'_> {
             // overtake the read.
             if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
                 return self.clients.paused.push((*request).clone(), args);
+            }
+            if request.is_write() {
+                self.clients.returns.before_write(spec, args, None, keyspace);
             }
             self.clients.run(request, args, &mut *keyspace, |keyspace, reply| match request.is_write() {
                 true => keyspace.write(spec, args, reply),
@@ -130,6 +134,8 @@ impl ApplyHooks for Answering<'_> {
             self.readers.is_between_requests =
                 !matches!(PositionMark::of(mark), Some(PositionMark::Outcome(_) | PositionMark::Boundary));
         }
+        let forwarded = spec.may_block().then(|| self.origin.next_writer()).flatten();
+        self.clients.returns.before_write(spec, args, forwarded, keyspace);
         self.origin.intercept(keyspace, spec, args, self.clients)
     }
 

@@ -13,7 +13,7 @@ use super::log::{Batch, divergence};
 use super::peers::{LinkState, Peers};
 use super::state::Member;
 use leasekv::consensus::snapshot::Snapshot;
-use leasekv::consensus::{Envelope, Message, Time, Write};
+use leasekv::consensus::{Envelope, Index, Message, Time, Write};
 use leasekv::id::Id;
 
 impl Member {
@@ -126,6 +126,11 @@ impl Member {
         }
     }
 
+    /// Records that `peer` itself has closed the connection whose [end](Self::note_peer_disconnected) was just reported.
+    pub(crate) fn note_peer_hung_up(&mut self, peer: Id) {
+        self.forwarding.note_peer_hung_up(peer);
+    }
+
     /// Records that `message` was not sent to `peer`, although the link stays open.
     pub(crate) fn note_dropped(&mut self, peer: Id, message: &forwarding::Message) {
         self.forwarding.note_dropped(peer, message);
@@ -167,9 +172,15 @@ impl Member {
     }
 
     /// Asks the leader how much of the log each member has stored. A follower needs that for
-    /// [`copies_elsewhere`](Self::copies_elsewhere).
+    /// [`copies_elsewhere`](Self::copies_elsewhere). The leader instead asks the others how much they have applied.
     pub fn ask_for_copies(&mut self) {
         self.forwarding.ask_for_copies(&self.core);
+    }
+
+    /// Whether a read at `peer` may still miss the entry `index`, by its last response to
+    /// [`ask_for_copies`](Self::ask_for_copies). Always `false` for a release that does not respond.
+    pub(crate) fn has_yet_to_apply(&self, peer: Id, index: Index) -> bool {
+        self.forwarding.applied.is_behind(peer, index)
     }
 
     /// Takes the Raft messages to send, in order. Any of them may be lost.

@@ -56,7 +56,8 @@ pub enum Message {
     /// From the leader: how long requests took when the leader ran them in a trial, for the receiver's slow log and
     /// statistics. Each item has a request's run ID, its number, and the duration.
     Durations(Vec<(u64, u64, Duration)>),
-    /// To the leader: asks how much of the log each member has stored. The response is `Copies`.
+    /// To the leader: asks how much of the log each member has stored. The response is `Copies`. From the leader: asks
+    /// how much of the log the receiver has applied.
     Survey,
     /// From the leader: the response to `Survey`. For each member, the index of the last committed entry on its disk.
     Copies(Vec<(Id, Index)>),
@@ -102,6 +103,12 @@ pub(super) enum ParcelContent {
     /// frozen. An election can set the clock back, so a peer that was frozen during the election needs this value. See
     /// `forwarding/freezes.rs`.
     FormerTime { ms: u64 },
+    /// To any peer, once on each link, and to the leader after its [`Message::Survey`]: the last entry that the sender
+    /// has applied. Releases up to 0.11.0 never send it.
+    Applied(Index),
+    /// To the leader: the writes in this run that come from closed connections, from each connection's first script on.
+    /// Each has its number and its connection, and the numbers ascend. They are encoded in place of the writes.
+    OfClosed { run: u64, writes: Vec<(u64, u64)> },
 }
 
 impl ParcelContent {
@@ -112,20 +119,31 @@ impl ParcelContent {
             (true, Parcel { first: 2, run, .. }) => ParcelContent::PaddedProbe { number: run },
             (true, Parcel { first: 3, run, .. }) => ParcelContent::PaddedEcho { number: run },
             (true, Parcel { first: 4, run, .. }) => ParcelContent::FormerTime { ms: run },
+            (true, Parcel { first: 5, run, .. }) => ParcelContent::Applied(Index(run)),
+            (true, Parcel { first: 6, run, writes, .. }) => {
+                let pairs = writes.as_chunks().0.as_chunks().0.iter();
+                let writes = pairs.map(|[number, from]| (u64::from_le_bytes(*number), u64::from_le_bytes(*from)));
+                ParcelContent::OfClosed { run, writes: writes.collect() }
+            }
             (_, parcel) => ParcelContent::Requests(parcel),
         }
     }
 
     pub(super) fn encode(self, term: Term) -> Message {
-        let (first, run, padding, appendix) = match self {
+        let (first, run, writes, appendix) = match self {
             ParcelContent::Requests(parcel) => return Message::Parcel(Parcel { term, ..parcel }),
-            ParcelContent::Accesses(all) => (0, 0, 0, Some(Appendix::Accesses(all))),
-            ParcelContent::HealthReport { has_delay } => (1, has_delay.into(), 0, None),
-            ParcelContent::PaddedProbe { number } => (2, number, PADDING_BYTES, None),
-            ParcelContent::PaddedEcho { number } => (3, number, PADDING_BYTES, None),
-            ParcelContent::FormerTime { ms } => (4, ms, 0, None),
+            ParcelContent::Accesses(all) => (0, 0, Vec::new(), Some(Appendix::Accesses(all))),
+            ParcelContent::HealthReport { has_delay } => (1, has_delay.into(), Vec::new(), None),
+            ParcelContent::PaddedProbe { number } => (2, number, vec![0; PADDING_BYTES], None),
+            ParcelContent::PaddedEcho { number } => (3, number, vec![0; PADDING_BYTES], None),
+            ParcelContent::FormerTime { ms } => (4, ms, Vec::new(), None),
+            ParcelContent::Applied(index) => (5, index.0, Vec::new(), None),
+            ParcelContent::OfClosed { run, writes } => {
+                let numbers = writes.into_iter().flat_map(|(number, from)| [number, from]);
+                (6, run, numbers.flat_map(u64::to_le_bytes).collect(), None)
+            }
         };
-        Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes: vec![0; padding], appendix })
+        Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes, appendix })
     }
 }
 
@@ -237,9 +255,16 @@ mod tests {
     }
 
     #[test]
-    fn a_former_time_comes_back_with_its_term() {
-        let Message::Parcel(parcel) = ParcelContent::FormerTime { ms: 77 }.encode(Term(5)) else { panic!("no parcel") };
-        assert_eq!((parcel.term, ParcelContent::of(parcel)), (Term(5), ParcelContent::FormerTime { ms: 77 }));
+    fn later_messages_come_back_with_their_term_from_parcels_without_requests() {
+        for content in [
+            ParcelContent::FormerTime { ms: 77 },
+            ParcelContent::Applied(Index(77)),
+            ParcelContent::OfClosed { run: 9, writes: vec![(1, u64::MAX), (4, 2)] },
+        ] {
+            let Message::Parcel(parcel) = content.clone().encode(Term(5)) else { panic!("no parcel") };
+            assert!(parcel.items.is_empty(), "earlier releases ignore only such a parcel");
+            assert_eq!((parcel.term, ParcelContent::of(parcel)), (Term(5), content));
+        }
     }
 
     #[test]

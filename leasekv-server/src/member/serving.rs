@@ -27,6 +27,7 @@ use super::clients::{
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
 use crate::redis::keyspace::observing::Calls;
+use crate::redis::keyspace::returns::is_plain_pop;
 use crate::redis::keyspace::waiting::empty_poll;
 use crate::redis::op::Op;
 use crate::redis::rights::Requester;
@@ -66,16 +67,18 @@ impl Member {
     /// Handles a client's request. If it is a blocking one, such as `BLPOP`, the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
-        self.submit_with(request, Interest::default(), None, args);
+        self.submit_with(request, Interest::default(), None, true, args);
     }
 
     /// Like [`submit`](Self::submit), with more details. `interest` says whether `CLIENT TRACKING` or `MONITOR`
     /// concerns the request. `requester` is its user, whose rights also limit the commands that a script calls.
+    /// `wants_reply` is `false` if `CLIENT REPLY` suppresses the reply.
     pub(crate) fn submit_with(
         &mut self,
         request: Request,
         interest: Interest,
         requester: Option<Arc<Requester>>,
+        wants_reply: bool,
         args: &[&[u8]],
     ) {
         let is_restricted = requester.as_ref().is_some_and(|it| it.rights.is_some());
@@ -84,6 +87,12 @@ impl Member {
             "an earlier release could lead, and ignore the rights"
         );
         let mut request = Submitted::new(request, interest, requester);
+        if self.turns_dropping_scripts > 0
+            && self.clients.is_half_closed(request.connection)
+            && request.spec.has_script(args)
+        {
+            return self.clients.close_in_any_state(request.connection);
+        }
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
         // queued here, and the turn checks before appending it to the log.
         if !(request.is_write() && self.core.is_leading()) || request.spec.may_block() {
@@ -91,6 +100,11 @@ impl Member {
             self.update_leadership();
         }
         if may_wait(request.spec, args) {
+            if is_plain_pop(request.spec) && wants_reply && request.has_client() && self.core.version().has_forwarding()
+            {
+                request.is_returnable = true;
+                self.clients.returns.attend(request.connection);
+            }
             self.clients.blocked.arrive(&request, self.core.applied());
             self.admit_pop(&mut request, args);
         }
@@ -106,7 +120,7 @@ impl Member {
             return;
         };
         let skip_check = if self.has_slow_link(wait.timeout) {
-            // Checking first costs a second round trip. If the client gives up meanwhile, the popped element is lost.
+            // Checking first costs a second round trip. The client may give up meanwhile.
             SkipCheck::Always
         } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
             // In two cases, a pop with no older pop ahead of it skips the check. First, an earlier request of its
@@ -349,6 +363,26 @@ impl Member {
         self.clients.unblock(connection);
     }
 
+    /// Like [`unblock`](Self::unblock), for a client that will not read the reply. If its pop is under way, the elements
+    /// are returned, and the reply is null.
+    pub(crate) fn abandon_blocking(&mut self, connection: ConnectionId) {
+        self.clients.abandon_blocking(connection);
+    }
+
+    /// Whether a client's blocking request has waited for data, and is now running again.
+    pub(crate) fn is_woken(&self, connection: ConnectionId) -> bool {
+        self.clients.blocked.is_woken(connection)
+    }
+
+    /// Records that the other side has closed a connection, at least for sending. Its requests still run, except for
+    /// its scripts while another request has just reached the time limit. The driver must later report the
+    /// [disconnect](Self::note_client_disconnected).
+    pub(crate) fn note_half_closed(&mut self, connection: ConnectionId) {
+        if self.clients.note_half_closed(connection) {
+            self.forwarding.has_closings |= self.clients.has_waiting(connection);
+        }
+    }
+
     /// Ends a client's blocking request with `error`. If the request is already running and finds data, the client gets
     /// that data instead.
     pub(crate) fn refuse_blocking(&mut self, connection: ConnectionId, error: Error) {
@@ -358,6 +392,7 @@ impl Member {
 
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
+        self.forwarding.has_closings |= self.clients.has_waiting(connection);
         self.clients.remove(connection);
         self.clients.tracking.set_mode(connection, None, self.core.keyspace_mut());
     }

@@ -11,7 +11,7 @@ use super::options::Options;
 use super::proposing::{Proposer, Space};
 use crate::redis::request_limits::ProcessMemory;
 use crate::redis::{DiskRoom, Keyspace, LogVersion, RequestLimits};
-use leasekv::consensus::{Consensus, Index, Members, Time};
+use leasekv::consensus::{Consensus, Index, LogId, Members, Time};
 use leasekv::id::Id;
 use leasekv::stored::opening::{self, Recoverable};
 
@@ -68,9 +68,14 @@ pub struct Member {
     /// The commit index that was stored in the data directory at startup. Raft's own commit index restarts at the
     /// snapshot, so it can be lower.
     pub(super) stored_commit: Index,
+    /// The last entry that was in the data directory at startup.
+    pub(super) last_at_start: LogId,
     /// The leader whose log has [diverged](super::log::divergence) from this member's, and an index at which they
     /// differ.
     pub(super) divergence: Option<(Id, Index)>,
+    /// For how many more turns the scripts of closed connections are dropped, because a request has reached the time
+    /// limit.
+    pub(super) turns_dropping_scripts: u8,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// An observer that is notified of each entry that is applied.
@@ -116,10 +121,12 @@ impl Member {
         let voters = consensus.members();
         // Only a sole voter, or a voter of a new cluster, can assume that it has missed no writes.
         let may_be_behind = !voters.is_voter(id) || consensus.has_log() && !voters.is_sole_voter();
+        let stored_commit = stored_commit.unwrap_or_default().min(consensus.log().last_index());
         Ok(Member {
             clients: Clients::new(options.max_reply_bytes),
             format: Format::new(&consensus),
-            stored_commit: stored_commit.unwrap_or_default().min(consensus.log().last_index()),
+            stored_commit,
+            last_at_start: consensus.log().last(),
             divergence: None,
             core: Core::new(consensus, keyspace, options, seed),
             requests: Requests::default(),
@@ -132,6 +139,7 @@ impl Member {
             freshness: Freshness::default(),
             pacing: Pacing::default(),
             lost_leader: None,
+            turns_dropping_scripts: 0,
             max_memory: None,
             observer: None,
         })

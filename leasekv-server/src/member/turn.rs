@@ -29,6 +29,11 @@ use super::state::Member;
 use crate::redis::RequestLimits;
 use leasekv::consensus::Time;
 
+/// For how many turns after a request has reached the time limit the scripts of closed connections are dropped. The
+/// driver needs these turns to read what has arrived meanwhile: it accepts connections in the first, and reads from
+/// them in the second.
+const TURNS_DROPPING_SCRIPTS: u8 = 2;
+
 impl Member {
     /// Takes a turn: handles expired timers, applies committed entries, and proposes the queued writes.
     ///
@@ -99,7 +104,17 @@ impl Member {
         let ready = self.clients.take_ready(&self.core, self.defers_pops());
         self.wake(ready);
         self.resume_confirmed();
+        // A client that times out and retries an endless script leaves a copy on each connection. Each copy would block
+        // all other clients for the whole time limit.
+        let drops_scripts = self.turns_dropping_scripts > 0;
+        if drops_scripts {
+            self.requests.drop_scripts_of_closed(&mut self.clients);
+            self.forwarding.origin.drop_reading_scripts_of_closed(&mut self.clients);
+        }
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
+        if drops_scripts {
+            self.forwarding.inbox.drop_scripts_of_closed();
+        }
         self.handle_timeouts();
         // A candidate that learns of a later term falls back to a full election timeout. If requests are still waiting
         // for a leader, shorten that timeout again.
@@ -141,12 +156,16 @@ impl Member {
         freshness.update(&core.consensus, core.is_behind());
         forwarding.end_turn(core, clients, requests, freshness, format);
         clients.end_turn();
+        self.turns_dropping_scripts = match core.keyspace_mut().take_has_reached_time_limit() {
+            true => TURNS_DROPPING_SCRIPTS,
+            false => self.turns_dropping_scripts.saturating_sub(1),
+        };
     }
 
     /// Applies committed entries in order. Stops early after [`APPLIED_BYTES_PER_TURN`] bytes of requests, or after
     /// [`WORK_PER_TURN`].
     fn apply_committed(&mut self, clock: &impl Fn() -> Time) {
-        let Member { core, clients, requests, forwarding, freshness, format, observer, .. } = self;
+        let Member { core, clients, requests, forwarding, freshness, format, observer, last_at_start, .. } = self;
         let (started, has_caught_up) = (core.now(), freshness.has_caught_up());
         let (mut bytes, mut work, mut has_undone_pops) = (0, Duration::ZERO, false);
         while core.is_behind()
@@ -161,9 +180,11 @@ impl Member {
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             origin.resolve_stream_starts(core);
+            clients.returns.begin_entry(entry);
             let mut answering =
                 Answering { clients, origin, proposal, now_ms, has_caught_up, readers: Readers::default() };
             bytes += core.apply(&mut answering, observer);
+            core.store.log_flushes(entry.index, entry.index <= last_at_start.index && entry.term <= last_at_start.term);
             has_undone_pops |= clients.settle_served(entry, core.keyspace());
             if core.version() != version {
                 format.log_switch(entry, core.version());
@@ -249,6 +270,7 @@ impl Member {
             }
             if let Some(last) = self.requests.proposed().next_back().filter(|_| self.requests.unfinished().is_none()) {
                 self.clients.served.note_logged(last);
+                self.clients.returns.note_logged(last);
                 if !has_queued(&self.requests, &self.forwarding.inbox) {
                     self.clients.blocked.note_all_logged();
                 }
@@ -268,7 +290,7 @@ impl Member {
             may_read: self.reads.may_run(core),
             may_run_trial: self.clients.replies.bytes() < core.options.max_gathered_bytes,
             // Run blocked pops in a trial only while connected to a majority. Otherwise the entry may commit long after
-            // the client has gone, and the popped element would be lost.
+            // the client has gone, and the popped element would be missing until then.
             may_run_pops: core.version().has_trials()
                 && self.clients.blocked.has_pops()
                 && self.forwarding.is_linked
@@ -306,6 +328,7 @@ impl Member {
             || blocked.has_changes()
             || requests.has_confirmed(core)
             || agenda.is_urgent(core, requests, inbox)
+            || self.turns_dropping_scripts > 0
         {
             return core.now();
         }

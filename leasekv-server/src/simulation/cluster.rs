@@ -328,6 +328,9 @@ impl Cluster {
         if self.member(index).has_stacked_trials() {
             self.coverage.count(Case::StackedTrial);
         }
+        if self.member(index).is_returning() {
+            self.coverage.count(Case::JobReturned);
+        }
         if self.member(index).running_blocked().1 > 0 {
             let is_leader = self.member(index).is_leader();
             self.coverage.count(if is_leader { Case::ServedWithPush } else { Case::ServedAcrossFailover });

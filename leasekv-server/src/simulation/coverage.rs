@@ -64,6 +64,8 @@ pub(crate) enum Case {
     ServedWithPush,
     /// The same, and it has lost the leadership before it has applied the entry.
     ServedAcrossFailover,
+    /// A member has returned what it had popped for a client that had gone.
+    JobReturned,
     /// A worker has sent its pop while a job was on its way to an older one.
     Latecomer,
     /// A trial has run on top of entries in flight.

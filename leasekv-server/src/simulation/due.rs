@@ -12,6 +12,7 @@
 //! The [probes](super::clients::probes) check the same for blocked clients, subscribers, and the clients of a
 //! former leader.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -40,6 +41,9 @@ pub(super) const GIVE_UP_TIME: [Duration; 2] = [Duration::from_secs(10), Duratio
 /// The manual's time between two entries that only remove expired keys, and what rounding may add.
 const EXPIRY_INTERVAL_MS: u64 = 100;
 const ROUNDING_MS: u64 = 5;
+/// The manual's time for which the subscribers of a disconnected member count, and two seconds for the next look at a
+/// clock that may be slow.
+const STALE_COUNT_TIME: Duration = Duration::from_secs(12);
 /// More turns than any work takes that applies no entry.
 const MAX_TURNS_AWAKE: u32 = 50_000;
 
@@ -50,6 +54,8 @@ pub(crate) struct Vigil {
     /// Since when it has lacked a majority, and how much of that time it has slept.
     stranded: Option<(Duration, Duration)>,
     commit: Index,
+    /// For how long it has counted the subscribers of each member that has no connection to it.
+    stale_counts: BTreeMap<u16, Duration>,
     /// Its applied index, and its turns since it has got there or has slept.
     turns: (Index, u32),
     /// Its own time at which it has last had nothing to sync.
@@ -94,10 +100,7 @@ fn miscount(Shared { connections, node, .. }: &Shared) -> Option<&'static str> {
     let subscriptions: usize = subscribers.iter().flat_map(|it| it.values()).map(|it| it.len().max(1)).sum();
     let is_unanswered = clients().any(|it| it.waiting() > 0);
     let stats = node.member.stats();
-    let is_connected =
-        |id: &u16| connections.iter().any(|it| matches!(it.remote, Remote::Member(from) if from.0 == *id));
     first_broken([
-        (!channels.elsewhere.keys().all(is_connected), "subscribers at other members"),
         (connections.clients != clients().filter(|it| it.has_client_slot).count(), "clients"),
         (connections.count() != connections.iter().count(), "connections"),
         (connections.buffer_usage.bytes() != buffered, "buffered bytes"),
@@ -202,6 +205,23 @@ impl Cluster {
         self.check_work(index, is_stopping);
         self.check_limits(index);
         self.check_sync_wait(index);
+        self.check_stale_counts(index, interval);
+    }
+
+    /// Checks that a server forgets the subscribers of a member that stays disconnected.
+    fn check_stale_counts(&mut self, index: usize, interval: Duration) {
+        let Shared { connections, node, .. } = self.sleeper(index).expect("it sleeps");
+        let is_connected =
+            |id: &u16| connections.iter().any(|it| matches!(it.remote, Remote::Member(from) if from.0 == *id));
+        let before = &self.machines[index].duty.vigil.stale_counts;
+        let mut counted = Vec::from_iter(node.member.keyspace().channels().elsewhere.keys().copied());
+        counted.retain(|id| !is_connected(id));
+        let time = |id| before.get(&id).map_or(interval, |time| *time + interval);
+        let stale = BTreeMap::from_iter(counted.into_iter().map(|id| (id, time(id))));
+        if stale.values().any(|time| *time > STALE_COUNT_TIME) {
+            self.record_violation(format!("{index} miscounts its subscribers at other members"));
+        }
+        self.machines[index].duty.vigil.stale_counts = stale;
     }
 
     /// Checks that a server does not count the time in which its disk was idle as a wait for it.

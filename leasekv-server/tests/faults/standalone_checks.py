@@ -93,10 +93,14 @@ def check_queue(pushes: list[Operation], pops: list[Operation], final: list[str]
     if len(missing) > unanswered:
         yield f"lost: {len(missing)} elements, with {unanswered} unanswered pops; the first is {missing[0]}"
 
-    last_timeout = max((pop.start for pop in pops if pop.value is None and pop.end < math.inf), default=-math.inf)
-    for push in pushes:
-        if push.end < last_timeout and push.value in final:
-            yield f"overlooked: a pop sent at {last_timeout:.3f} s has timed out after {push}"
+    timeouts = [pop for pop in pops if pop.value is None and pop.end < math.inf]
+    if timeouts:
+        last = max(timeouts, key=lambda pop: pop.start)
+        overlooked = [push for push in pushes if push.end < last.start and push.value in final]
+        # An earlier pop without a reply may have taken one element, and returned it later, unless it has lost one.
+        earlier = sum(pop.end == math.inf and pop.start < last.end for pop in pops)
+        if len(overlooked) > min(earlier, max(unanswered - len(missing), 0)):
+            yield f"overlooked: a pop sent at {last.start:.3f} s has timed out after {overlooked[0]}"
 
 
 @dataclass

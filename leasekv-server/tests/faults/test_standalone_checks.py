@@ -80,6 +80,13 @@ class Queues(unittest.TestCase):
         self.assertEqual(kinds(check_queue([done(0, "a")], [done(0.5, None)], ["a"])), set())
         self.assertEqual(kinds(check_queue([done(0, "a")], [done(2, None)], ["a"])), {"overlooked"})
 
+    def test_an_unanswered_pop_may_hold_one_element_for_a_while(self) -> None:
+        one, two, pops = [done(0, "a")], [done(0, "a"), done(0, "b")], [unanswered(1), done(2, None)]
+        self.assertEqual(kinds(check_queue(one, pops, ["a"])), set())
+        self.assertEqual(kinds(check_queue(two, pops, ["a", "b"])), {"overlooked"})
+        self.assertEqual(kinds(check_queue(two, pops, ["a"])), {"overlooked"})
+        self.assertEqual(kinds(check_queue(one, [done(2, None), unanswered(4)], ["a"])), {"overlooked"})
+
 
 def verdict(*received: str, start: float = -1, complete_until: float = 0) -> set[str]:
     """a, b and c are published in turn, and x at any time."""

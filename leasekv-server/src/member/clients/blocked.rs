@@ -18,7 +18,8 @@
 //! - A *trial* is the leader's tentative run of requests before it logs the resulting writes.
 //! - A pop is *admitted* when the member decides, on its arrival, whether it goes through the log at once.
 //! - A member *defers* its pops, that is, wakes none of them, while the leader's responses are overdue. It may soon
-//!   disconnect its clients, and an element that was popped for one of them would be lost.
+//!   disconnect its clients, and an element that was popped for one of them would have to be
+//!   [returned](super::returns) over the same poor link.
 //! - The queues at a key are *examined* when this module looks for waiters that the key now has data for.
 //! - A waiter is *woken* when it leaves its queues to run again.
 //! - A woken request is *narrowed* if it runs with a changed list of keys. Keys of the wrong type are dropped, so that
@@ -198,6 +199,12 @@ impl Blocked {
 
     pub(crate) fn is_queued(&self, connection: ConnectionId) -> bool {
         self.waiters.position_of(connection).is_some_and(|position| self.waiters[position].state.is_queued())
+    }
+
+    /// Whether the connection's request has waited for data, and is now running again.
+    pub(crate) fn is_woken(&self, connection: ConnectionId) -> bool {
+        let state = self.waiters.position_of(connection).map(|position| self.waiters[position].state);
+        matches!(state, Some(State::Woken | State::AwaitingCommit))
     }
 
     /// Registers a new blocking request as the youngest waiter, and removes any leftover waiter of its connection.

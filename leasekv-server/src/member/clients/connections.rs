@@ -22,8 +22,8 @@
 //! - A blocked pop is [*served*](super::served) if it has run in a trial, and its reply waits for the commit.
 //! - A read is [*paused*](super::paused) while its client has too many replies that it has not taken yet.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
 use std::ops::Deref;
 
@@ -32,6 +32,7 @@ use super::paused::Paused;
 use super::proposal::TriedReplies;
 use super::replies::Replies;
 use super::request::{ConnectionId, NOBODY, Packed, Port, Submitted};
+use super::returns::Returns;
 use super::served::Served;
 use super::tracking::{Scripts, Tracking};
 use crate::member::log::Core;
@@ -93,7 +94,10 @@ impl ConnectionTable {
 pub(crate) struct Clients {
     table: ConnectionTable,
     pub blocked: Blocked,
+    /// The connections that the client has closed, at least for sending, and that the driver has not closed yet.
+    half_closed: BTreeSet<ConnectionId>,
     pub served: Served,
+    pub returns: Returns,
     pub paused: Paused,
     pub replies: Replies,
     pub tracking: Tracking,
@@ -106,7 +110,9 @@ impl Clients {
         Clients {
             table: ConnectionTable::default(),
             blocked: Blocked::default(),
+            half_closed: BTreeSet::new(),
             served: Served::default(),
+            returns: Returns::default(),
             paused: Paused::default(),
             replies: Replies::default(),
             tracking: Tracking::default(),
@@ -132,6 +138,8 @@ impl Clients {
     pub(crate) fn remove(&mut self, connection: ConnectionId) -> bool {
         self.blocked.cancel(connection);
         self.blocked.refusals.remove(&connection);
+        self.returns.abandon(connection);
+        self.half_closed.remove(&connection);
         let client = self.table.entries.remove(&connection);
         self.table.standalone -= usize::from(client.is_some_and(|client| client.port == Port::Standalone));
         !self.paused.take(connection).is_empty() || client.is_some()
@@ -142,6 +150,35 @@ impl Clients {
         if self.remove(connection) {
             self.replies.close(connection);
         }
+    }
+
+    /// Like [`close`](Self::close), also for a connection that has no request on either path.
+    pub(crate) fn close_in_any_state(&mut self, connection: ConnectionId) {
+        self.remove(connection);
+        if !self.replies.is_closed(connection) {
+            self.replies.close(connection);
+        }
+    }
+
+    /// Records that a client has closed its sending side. Returns whether that is news.
+    pub(crate) fn note_half_closed(&mut self, connection: ConnectionId) -> bool {
+        self.half_closed.insert(connection)
+    }
+
+    pub(crate) fn is_half_closed(&self, connection: ConnectionId) -> bool {
+        self.half_closed.contains(&connection)
+    }
+
+    /// Whether the connection of a request that waits on one of the paths is closed, at least for sending.
+    pub(crate) fn is_closed(&self, request: &Submitted) -> bool {
+        request.has_client()
+            && (self.is_half_closed(request.connection) || !self.table.entries.contains_key(&request.connection))
+    }
+
+    /// Ends a connection's blocking request, whose client will not read the reply.
+    pub(crate) fn abandon_blocking(&mut self, connection: ConnectionId) {
+        self.returns.abandon(connection);
+        self.unblock(connection);
     }
 
     /// Returns the path that a request takes, and a flag. The flag is `true` if the request is a read, and its
@@ -306,10 +343,7 @@ impl Clients {
     /// commit, so no reply would be safe.
     pub(crate) fn close_served(&mut self, is_lost: impl Fn(&Submitted) -> bool) {
         for connection in self.served.give_up(is_lost) {
-            self.remove(connection);
-            if !self.replies.is_closed(connection) {
-                self.replies.close(connection);
-            }
+            self.close_in_any_state(connection);
         }
     }
 
@@ -347,6 +381,10 @@ impl Clients {
     /// If the reply that was just added says that there is no data, withdraws it and queues the request. A request that
     /// was cancelled with an error gets that error instead of null.
     fn block_if_null(&mut self, request: &Submitted, wait: BlockingRequest) {
+        // The elements go back to their key, so no byte of them may reach the client.
+        if self.returns.is_orphan(request) && self.replies.withhold(|reply| Shape::of(reply) == Shape::Array) {
+            self.replies.add(request.connection, request.protocol, |reply| reply.null_array());
+        }
         self.replies.withhold(|reply| self.blocked.note_run(request, wait, Shape::of(reply)));
         if let Some(error) = self.blocked.refusals.remove(&request.connection)
             && self.replies.withhold(|reply| Shape::of(reply) == Shape::Null)
@@ -418,6 +456,7 @@ impl Clients {
     /// are closed.
     pub(crate) fn note_snapshot(&mut self, keyspace: &mut Keyspace) {
         self.close_served(|_| true);
+        self.returns.note_snapshot();
         self.blocked.note_changes([None].into_iter());
         self.tracking.note_snapshot(keyspace, &mut self.replies);
     }

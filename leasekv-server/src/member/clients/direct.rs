@@ -388,15 +388,35 @@ impl Requests {
 
     /// Closes the connections, and drops those of their requests that have not been proposed yet.
     pub(crate) fn close(&mut self, connections: &BTreeSet<ConnectionId>, clients: &mut Clients) {
-        connections.iter().for_each(|connection| clients.close(*connection));
+        self.retain_gathered(|request, _| !connections.contains(&request.connection));
+        self.close_behind_gathered(connections, clients);
+    }
+
+    /// Drops the gathered scripts of closed connections, and the later requests of those connections.
+    pub(crate) fn drop_scripts_of_closed(&mut self, clients: &mut Clients) {
+        let mut dropped = BTreeSet::new();
+        self.retain_gathered(|request, args| {
+            if request.spec.has_script(args) && clients.is_closed(request) {
+                dropped.insert(request.connection);
+            }
+            !dropped.contains(&request.connection)
+        });
+        self.close_behind_gathered(&dropped, clients);
+    }
+
+    fn retain_gathered(&mut self, mut is_kept: impl FnMut(&Submitted, &[&[u8]]) -> bool) {
         for proposal in &mut self.gathered {
             let all = take(proposal);
-            let kept = all.each(&all.writes);
-            for (request, args) in kept.filter(|(request, _)| !connections.contains(&request.connection)) {
+            for (request, args) in all.each(&all.writes).filter(|(request, args)| is_kept(request, args)) {
                 proposal.add(request.clone(), &args);
             }
         }
         self.gathered.retain(|proposal| !proposal.is_empty());
+    }
+
+    /// Closes the connections, and drops their unconfirmed and held requests.
+    fn close_behind_gathered(&mut self, connections: &BTreeSet<ConnectionId>, clients: &mut Clients) {
+        connections.iter().for_each(|connection| clients.close(*connection));
         self.unconfirmed.remove(connections);
         self.held.retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
@@ -439,6 +459,7 @@ mod tests {
             interest: Interest::default(),
             requester: None,
             only_checks: false,
+            is_returnable: false,
         }
     }
 

@@ -10,6 +10,7 @@
 //! | `request` | a request, and the connection that it came from |
 //! | `replies` | replies and invalidations that the driver has not taken yet |
 //! | `served` | blocked pops that the leader has run in a trial, and whose replies wait for the commit |
+//! | `returns` | puts back the elements that were popped for clients that have gone |
 //! | `tracking` | `CLIENT TRACKING`: sends invalidations to clients that cache keys |
 //! | `claims` | keeps the order of arrival among clients that are blocked at different members |
 //! | `waiters` | the blocking requests, with their states and queues |
@@ -30,6 +31,7 @@ mod paused;
 mod proposal;
 mod replies;
 mod request;
+mod returns;
 mod served;
 pub(crate) mod tracking;
 mod unconfirmed;
@@ -47,4 +49,5 @@ pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub use request::{ConnectionId, NOBODY, Request};
 pub(super) use request::{Interest, Packed, Submitted};
 pub(crate) use request::{NOBODY_DIRECT, Port, Viewers};
+pub(super) use returns::EndedRun;
 pub(super) use served::{Pop, SERVED_TIMEOUT};

@@ -102,12 +102,24 @@ pub(crate) struct Submitted {
     /// its arguments and the types of its keys, and then joins the queue of blocked requests. Besides commands such as
     /// `BLPOP`, an `XREADGROUP` that waits for new entries counts as a pop.
     pub only_checks: bool,
+    /// Whether this is a pop whose elements are [returned](super::returns) if its client has gone.
+    pub is_returnable: bool,
 }
 
 impl Submitted {
     pub(crate) fn new(request: Request, interest: Interest, requester: Option<Arc<Requester>>) -> Submitted {
         let Request { connection, protocol, is_readonly, spec, arrived_at } = request;
-        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester, only_checks: false }
+        Submitted {
+            connection,
+            protocol,
+            is_readonly,
+            spec,
+            arrived_at,
+            interest,
+            requester,
+            only_checks: false,
+            is_returnable: false,
+        }
     }
 
     /// Runs this read, with the permissions of its client.

@@ -8,10 +8,10 @@
 //! - If the entry commits, the client gets the reply.
 //! - If a later leader replaces the entry, the pop never happened, and the client returns to its position in the queue.
 //!
-//! If the connection were closed before the entry is committed or replaced, the pop could still commit, and the element
-//! would be lost. So when a leader without a majority disconnects its other clients, this connection stays open, for up
-//! to [`SERVED_TIMEOUT`]. A client with `CLIENT TRACKING` is still disconnected as usual, because its cache may be
-//! stale.
+//! If the connection were closed before the entry is committed or replaced, the pop could still commit without a reply.
+//! Only some pops can be [returned](super::returns), and only while this process lives. So when a leader without a
+//! majority disconnects its other clients, this connection stays open, for up to [`SERVED_TIMEOUT`]. A client with
+//! `CLIENT TRACKING` is still disconnected as usual, because its cache may be stale.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,12 @@
 //! Counts how many members have a committed entry on their disks. Only the leader knows that, so the others ask it.
+//!
+//! A follower may store an entry before it learns of the commit, and its `READONLY` clients see the entry only once it
+//! is applied. Raft does not report that to the leader, so the leader asks its followers while a `WAIT` needs to know.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::member::log::Core;
-use crate::member::message::Message;
+use crate::member::message::{Message, ParcelContent};
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 
@@ -33,5 +38,29 @@ impl Copies {
         let log = core.consensus.log();
         let all = core.consensus.match_indices().chain([(core.id(), log.durable_index())]);
         Message::Copies(all.map(|(id, stored)| (id, stored.min(log.commit_index()))).collect())
+    }
+}
+
+/// What the members tell each other about the entries that they have applied.
+#[derive(Debug, Default)]
+pub(crate) struct AppliedReports {
+    /// The last report on each peer's present connection. A peer of release 0.11.0 or earlier has none.
+    pub(super) received: BTreeMap<Id, Index>,
+    /// The peers that have had a report on the present link, and have not asked for another. The first report only
+    /// shows the peer that this member answers such questions.
+    pub(super) informed: BTreeSet<Id>,
+}
+
+impl AppliedReports {
+    /// Adds the reports that are due to `outbox`.
+    pub(super) fn send(&mut self, core: &Core, outbox: &mut Vec<(Id, Message)>) {
+        for peer in core.consensus.members().peers().iter().filter(|peer| self.informed.insert(**peer)) {
+            outbox.push((*peer, ParcelContent::Applied(core.applied()).encode(core.consensus.term())));
+        }
+    }
+
+    /// Whether `peer` reports what it has applied, and has not reported the entry `index` yet.
+    pub(crate) fn is_behind(&self, peer: Id, index: Index) -> bool {
+        self.received.get(&peer).is_some_and(|applied| *applied < index)
     }
 }

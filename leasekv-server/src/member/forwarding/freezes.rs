@@ -56,8 +56,7 @@
 //!
 //! - Members that are paused at the same time may close their connections too. The same holds for a learner that is
 //!   paused along with its application.
-//! - If a pop, such as `BLPOP`, was committed just before the freeze, its client gets no reply, and the element is
-//!   lost.
+//! - If a pop, such as `BLPOP`, was committed just before the freeze, its client may get no reply.
 //! - If the leader begins a long script or command in the first three seconds of the pause, it keeps the member's old
 //!   link until a second after the command ends. If the member resumes by then, old writes can run.
 //! - The leader cannot count time during which its own clock was paused, or which it has lost in a restart.

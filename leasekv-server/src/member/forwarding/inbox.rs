@@ -26,7 +26,8 @@
 //!
 //! When an origin fails, the leader drops that origin's requests that have not begun. A killed process closes its
 //! connection at once, and a silent one is disconnected after three seconds. In both cases, the leader cannot react
-//! while it runs a script. If only a client disconnects, its request still runs.
+//! while it runs a script. If only a client disconnects, its request still runs. The exception is a script that waits
+//! here when another request reaches the time limit: see [`Inbox::drop_scripts_of_closed`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,13 +40,14 @@ use super::read_index::ReadIndexRequests;
 use crate::budget::Budget;
 use crate::member::clients::Load;
 use crate::member::clients::tracking::Accesses;
-use crate::member::log::batch::unpack_all;
+use crate::member::log::batch::{Batch, unpack_all};
 use crate::member::message::{Appendix, Item, Parcel};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::padding_bytes;
+use crate::redis::keyspace::returns::Popped;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::op::Op;
@@ -53,6 +55,7 @@ use crate::redis::rights::Requester;
 use crate::redis::table::resolve;
 use crate::redis::transaction::{self, SCRIPT_READ};
 use crate::redis::{Kind, Spec, find, find_write, pack, unpack};
+use leasekv::consensus::log::Log;
 use leasekv::consensus::{Index, Term};
 use leasekv::id::Id;
 
@@ -61,6 +64,11 @@ const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
 /// The most bytes of [`Accesses`] that are reported to the origins after one trial. These list the keys that a script
 /// has used, which the origin needs for client-side caching.
 const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
+/// The most bytes of log in which the leader looks for a deletion before it runs a return.
+const MAX_SEARCHED_BYTES: usize = 4 << 20;
+/// The logged reply to a request that the leader has dropped. The origin closes the connection instead of sending it.
+pub(super) const DROPPED: &[u8] =
+    b"-ERR not run: the connection was closed, and a request has reached the time limit\r\n";
 
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
@@ -78,6 +86,10 @@ struct AcceptedParcel {
     tracked: Vec<u64>,
     /// The users with restricted rights who have sent scripts, by the numbers of their requests.
     requesters: BTreeMap<u64, Arc<Requester>>,
+    /// The connections that the origin has reported as closed, by the numbers of their writes.
+    closed: BTreeMap<u64, u64>,
+    /// The numbers of the writes that must not run.
+    dropped: BTreeSet<u64>,
 }
 
 /// The waiting parcels of one origin, in the order of their arrival. There is at least one.
@@ -168,7 +180,9 @@ impl Inbox {
             Some(Appendix::Accesses(_)) | None => Default::default(),
         };
         let requesters = requesters.into_iter().map(|(number, requester)| (number, Arc::new(requester))).collect();
-        let parcel = AcceptedParcel { next, items: items.into(), writes, logged_bytes: 0, load, tracked, requesters };
+        let (items, closed, dropped) = (items.into(), BTreeMap::new(), BTreeSet::new());
+        let parcel =
+            AcceptedParcel { next, items, writes, logged_bytes: 0, load, tracked, requesters, closed, dropped };
         match self.queues.iter_mut().find(|queue| queue.from == from) {
             Some(queue) => queue.parcels.push_back(parcel),
             None => self.queues.push_back(Queue { from, parcels: [parcel].into() }),
@@ -187,6 +201,35 @@ impl Inbox {
             }
         }
         self.queues.retain(|queue| !may_have_crashed(queue.from));
+    }
+
+    /// Records which writes of a run come from closed connections. Each has its number and its connection.
+    pub(super) fn note_closed(&mut self, run: u64, writes: Vec<(u64, u64)>) {
+        let writes = BTreeMap::from_iter(writes);
+        for parcel in self.queues.iter_mut().flat_map(|queue| &mut queue.parcels).filter(|it| it.next.run == run) {
+            let first = parcel.next.number;
+            parcel.closed.extend(writes.range(first..first + parcel.items.len() as u64));
+        }
+    }
+
+    /// Drops the waiting scripts of closed connections, and the later writes of those connections. They keep their
+    /// numbers in their runs, so each still gets a mark in the log, with the reply [`DROPPED`].
+    pub(crate) fn drop_scripts_of_closed(&mut self) {
+        for queue in &mut self.queues {
+            let mut connections = BTreeSet::new();
+            for parcel in queue.parcels.iter_mut().filter(|parcel| !parcel.closed.is_empty()) {
+                let numbers = (parcel.next.number..).zip(&parcel.items).filter(|(_, item)| **item != Item::Placeholder);
+                for ((number, _), args) in numbers.zip(unpack_all(&parcel.writes[parcel.logged_bytes..])) {
+                    let Some(&connection) = parcel.closed.get(&number) else { continue };
+                    if connections.contains(&connection) || spec_of(&args).is_some_and(|spec| spec.has_script(&args)) {
+                        connections.insert(connection);
+                        parcel.dropped.insert(number);
+                        // Only a trial can leave a write out.
+                        parcel.load.is_expensive = true;
+                    }
+                }
+            }
+        }
     }
 
     /// Records `commit` as announced, but sends nothing. Returns `true` if this member leads and the index is new, in
@@ -302,7 +345,9 @@ impl Inbox {
     /// - `direct_work`: the time that direct requests have taken in this trial; `None` if it has none. If they have
     ///   used up the time, no parcel is run.
     /// - `work`: returns the time since this call began.
+    /// - `log`: the entries before this trial's.
     /// - `after_each`: is called after each request, to serve the blocked clients for which the request has added data.
+    #[expect(clippy::too_many_arguments, reason = "they are the caller's separate borrows")]
     pub(crate) fn try_parcels(
         &mut self,
         mut count: usize,
@@ -310,6 +355,7 @@ impl Inbox {
         entry_bytes: usize,
         direct_work: Option<Duration>,
         work: impl Fn() -> Duration,
+        log: &Log<Batch>,
         mut after_each: impl FnMut(&mut Trial<'_>),
     ) {
         let is_slow = self.has_slow_parcels_next();
@@ -335,7 +381,7 @@ impl Inbox {
                     trial.keyspace().prefetch_requests(next);
                 }
                 tried_in_parcel += 1;
-                if !self.try_request(queue.from, parcel, trial) {
+                if !self.try_request(queue.from, parcel, trial, log) {
                     // A flush must begin an entry. Counting its origin as slow gets it one: the parcels of slow origins
                     // never follow direct requests or those of quick origins.
                     return self.put_back(queue, WORK_PER_TURN);
@@ -358,7 +404,7 @@ impl Inbox {
     /// Runs the next request of `parcel` in the trial, and records its duration and, if needed, its scripts' calls for
     /// the origin `from`. A placeholder, which stands for a request that only needs a log position, just gets a mark.
     /// Returns `false` if the trial has deferred the request, which then stays in the parcel.
-    fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>) -> bool {
+    fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>, log: &Log<Batch>) -> bool {
         let ticket = parcel.next;
         parcel.next.number += 1;
         let item = parcel.items.pop_front().expect("a queued parcel has a request");
@@ -368,6 +414,17 @@ impl Inbox {
         };
         let (args, rest) = unpack(&parcel.writes[parcel.logged_bytes..]).expect("the parcel was checked");
         let spec = spec_of(&args).expect("the parcel was checked");
+        let logged_before = std::mem::replace(&mut parcel.logged_bytes, parcel.writes.len() - rest.len());
+        if parcel.dropped.remove(&ticket.number) {
+            trial.mark(Mark::Reply(ticket, DROPPED));
+            return true;
+        }
+        if let Some((popped, checked)) = Popped::decode(spec, &args) {
+            let clock = trial.keyspace().clock();
+            let is_deleted = writes_after(Index(checked), log).any(|writes| popped.is_deleted_by_any(writes, clock));
+            trial.put_back(ticket, &popped, is_deleted);
+            return true;
+        }
         let started = trial.keyspace().statistics().now();
         let is_observed = self.recorded_origin == Some(from);
         let is_recorded = is_observed || parcel.tracked.binary_search(&ticket.number).is_ok();
@@ -375,7 +432,7 @@ impl Inbox {
         trial.forwarded_as(parcel.requesters.get(&ticket.number).cloned(), ticket, spec, &args, protocol);
         let calls = is_recorded.then(|| trial.keyspace().take_calls()).flatten();
         if trial.take_is_deferred() {
-            parcel.next = ticket;
+            (parcel.next, parcel.logged_bytes) = (ticket, logged_before);
             parcel.items.push_front(item);
             return false;
         }
@@ -388,7 +445,6 @@ impl Inbox {
         if !took.is_zero() {
             self.durations.entry(from).or_default().push((ticket.run, ticket.number, took));
         }
-        parcel.logged_bytes = parcel.writes.len() - rest.len();
         true
     }
 
@@ -401,6 +457,17 @@ impl Inbox {
             self.accesses.entry(to).or_default().push((ticket.run, ticket.number, accesses));
         }
     }
+}
+
+/// The writes of the entries after `index`, as far as they are in memory and within [`MAX_SEARCHED_BYTES`]. Outcomes of
+/// several parts are left out.
+fn writes_after(index: Index, log: &Log<Batch>) -> impl Iterator<Item = &[u8]> {
+    let entries = log.entries_from(index.clamp(log.base().index, log.last_index()).next());
+    let mut bytes = 0;
+    entries.filter_map(|entry| entry.command()).map(Batch::writes).take_while(move |writes| {
+        bytes += writes.len();
+        bytes - writes.len() < MAX_SEARCHED_BYTES
+    })
 }
 
 /// Checks the contents of a parcel, and returns their cost in log space and memory. `None` if they are invalid.

@@ -42,7 +42,7 @@
 //! | `read_index` | the ReadIndex requests that wait until the leader has confirmed its leadership |
 //! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | sends this member's Pub/Sub subscriber counts to the other members |
-//! | `copies` | counts how many members have an entry on their disks |
+//! | `copies` | counts how many members have an entry on their disks, and which have applied it |
 //! | `freezes` | detects that this member's process or machine was paused for a long time |
 //! | `availability` | decides when the standalone port accepts clients, and when it closes their connections |
 //! | this module | passes messages to the modules above, and calls them in each turn of a [`Member`](super::Member) |
@@ -60,14 +60,16 @@ use std::time::Duration;
 
 use ::log::{info, warn};
 
-use super::clients::{Clients, ConnectionId, Requests};
+use super::clients::{Clients, ConnectionId, Interest, Request, Requests, Submitted};
 use super::health::{HealthCheck, Turn};
 use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
 use super::message::ParcelContent;
-use super::peers::Peers;
 use super::peers::handshake::DiskState;
+use super::peers::{LinkState, Peers};
+use crate::redis::Protocol;
+use crate::redis::transaction::EXEC_WRITES;
 use availability::{Closing, PortState, Situation};
-use copies::Copies;
+use copies::{AppliedReports, Copies};
 use freezes::{FreezeDetector, is_time_settled};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
@@ -105,6 +107,7 @@ pub(super) struct Forwarding {
     port: PortState,
     freezes: FreezeDetector,
     sent_counts: subscribers::SentCounts,
+    stale_counts: subscribers::StaleCounts,
     outbox: Vec<(Id, Message)>,
     /// The last entry that a leader has reported as committed, in a message of this module.
     reported_commit: LogId,
@@ -121,6 +124,9 @@ pub(super) struct Forwarding {
     /// expensive reads, so that the event loop gets to read other clients' requests after it.
     time_used_up_by: Option<ConnectionId>,
     pub copies: Copies,
+    pub applied: AppliedReports,
+    /// Whether a connection with unanswered requests has been closed since the leader was last told.
+    pub has_closings: bool,
 }
 
 impl Forwarding {
@@ -134,6 +140,7 @@ impl Forwarding {
             port: PortState::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
             freezes: FreezeDetector::default(),
             sent_counts: subscribers::SentCounts::default(),
+            stale_counts: subscribers::StaleCounts::default(),
             outbox: Vec::new(),
             reported_commit: LogId::default(),
             probed_term: Term(0),
@@ -142,6 +149,8 @@ impl Forwarding {
             has_skipped: false,
             time_used_up_by: None,
             copies: Copies::default(),
+            applied: AppliedReports::default(),
+            has_closings: false,
         }
     }
 
@@ -149,6 +158,7 @@ impl Forwarding {
     /// and the subscriber counts again.
     pub(super) fn note_link_opened(&mut self, peer: Id, now: Time) {
         self.sent_counts.note_link_opened(peer);
+        self.applied.informed.remove(&peer);
         self.health.note_reconnect(peer);
         // The peer may have restarted without this member noticing that the old connection broke.
         self.inbox.drop_parcels(|origin| origin == peer);
@@ -170,21 +180,27 @@ impl Forwarding {
         }
     }
 
-    /// Records a new connection from `peer`. The peer may have restarted unnoticed, so its subscriber counts are
-    /// dropped. If it still has subscribers, it sends their list on the new connection.
+    /// Records a new connection from `peer`. The peer may have restarted unnoticed, even with another release, so it
+    /// must send its subscriber counts and its applied index again.
     pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
         self.freezes.make_time_request_due();
         self.health.note_reconnect(peer);
-        core.keyspace().channels().elsewhere.remove(&peer.0);
+        self.applied.received.remove(&peer);
+        self.stale_counts.note_connected(peer, core.now());
     }
 
-    /// Drops what was received from `peer`, which may have crashed: its health report, its requests, its subscriber
-    /// counts, and its *claims* (the announcements of its blocked pops).
+    /// Drops what was received from `peer`, which may have crashed: its health report, its requests, and its *claims*
+    /// (the announcements of its blocked pops). Its subscriber counts stay for a while.
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
         self.health.forget_report(peer);
         clients.blocked.claims.remove_all(|member| member == peer);
         self.inbox.drop_parcels(|origin| origin == peer);
-        core.keyspace().channels().elsewhere.remove(&peer.0);
+        self.stale_counts.note_disconnected(peer, core.now());
+    }
+
+    /// Records that `peer` itself has closed the connection whose end was just reported.
+    pub(super) fn note_peer_hung_up(&mut self, peer: Id) {
+        self.stale_counts.note_hung_up(peer);
     }
 
     /// Records that a gap in this member's own clock shows a long [freeze](freezes).
@@ -192,10 +208,14 @@ impl Forwarding {
         self.freezes.has_detected_freeze = true;
     }
 
-    /// Asks the leader which committed entries each member has on its disk. The response updates `copies`.
+    /// Asks the leader which committed entries each member has on its disk. The response updates `copies`. The leader
+    /// instead asks its followers which entries they have applied, and their responses update `applied`.
     pub(super) fn ask_for_copies(&mut self, core: &Core) {
-        let leader = core.consensus.leader().filter(|id| *id != core.id() && core.version().has_forwarding());
-        self.outbox.extend(leader.map(|leader| (leader, Message::Survey)));
+        match core.consensus.leader().filter(|_| core.version().has_forwarding()) {
+            Some(leader) if leader != core.id() => self.outbox.push((leader, Message::Survey)),
+            Some(_) => self.outbox.extend(core.consensus.members().peers().iter().map(|it| (*it, Message::Survey))),
+            None => {}
+        }
     }
 
     pub(super) fn take_messages(&mut self) -> std::vec::Drain<'_, (Id, Message)> {
@@ -239,6 +259,8 @@ impl Forwarding {
                 }
                 ParcelContent::PaddedEcho { number } => health.note_echo(from, number, core.now()),
                 ParcelContent::FormerTime { ms } => self.freezes.note_time(term, ms, core.now()),
+                ParcelContent::Applied(index) => _ = self.applied.received.insert(from, index),
+                ParcelContent::OfClosed { run, writes } => inbox.note_closed(run, writes),
             },
             Message::Probe { .. } | Message::Question { .. } if !accepts_requests => {}
             Message::Probe { run, sent } => {
@@ -265,11 +287,14 @@ impl Forwarding {
             Message::Committed(commit) => *reported_commit = commit.max(*reported_commit),
             Message::Durations(all) => origin.note_durations(&all),
             Message::Survey if core.consensus.is_leader() => self.send(from, Copies::report(core), core, clients),
-            Message::Survey => {}
+            Message::Survey => _ = self.applied.informed.remove(&from),
             Message::Copies(copies) => self.copies = Copies(copies),
             Message::Claim { position, claim } => clients.blocked.claims.add((from, position), claim),
             Message::Release { position } => clients.blocked.claims.remove((from, position)),
             Message::Subscribers { is_whole, counts } => {
+                if is_whole {
+                    self.stale_counts.note_list(from);
+                }
                 let mut channels = core.keyspace().channels();
                 channels.elsewhere.retain(|member, _| !is_whole || *member != from.0);
                 counts.into_iter().for_each(|(count, topic)| channels.set_count(from.0, topic, count));
@@ -304,6 +329,8 @@ impl Forwarding {
     /// Drops the state of members that have left the cluster, and recomputes `is_linked`.
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
         core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
+        let is_unreachable = |peer| peers.link(peer) == LinkState::Unreachable;
+        self.stale_counts.expire(core.now(), is_unreachable, &mut core.keyspace().channels());
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
         self.health.note_links(|id| peers.is_linked(id));
         self.freezes.note_reports(peers);
@@ -392,6 +419,12 @@ impl Forwarding {
         {
             self.send(leader, Message::Parcel(parcel), core, clients);
         }
+        // The report may get lost, and so may the parcels to which it refers. So each probe repeats it.
+        if (std::mem::take(&mut self.has_closings) || is_probe_due)
+            && let Some(report) = self.origin.report_closed(clients)
+        {
+            self.send(leader, report, core, clients);
+        }
         if let Some(read_index_request) = self.origin.read_index_request(is_probe_due) {
             self.send(leader, read_index_request, core, clients);
         }
@@ -455,8 +488,29 @@ impl Forwarding {
             let announcement = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, announcement.clone())));
         }
+        if core.version().has_forwarding() {
+            self.applied.send(core, &mut self.outbox);
+        }
         self.update_health(core, freshness);
         self.update_availability(core, clients, requests, freshness, format);
+        self.queue_returns(core, clients);
+    }
+
+    /// Forwards the elements that were popped for clients that have gone, like the writes of a client.
+    ///
+    /// Closing the standalone port drops all forwarded requests. So this comes after that decision in a turn, and waits
+    /// while there is no leader.
+    fn queue_returns(&mut self, core: &Core, clients: &mut Clients) {
+        if !self.is_linked {
+            return;
+        }
+        for popped in clients.returns.take_unsent() {
+            let (protocol, arrived_at) = (Protocol::Resp2, core.now());
+            let request = Request { connection: NOBODY, protocol, is_readonly: false, spec: &EXEC_WRITES, arrived_at };
+            let request = Submitted::new(request, Interest::default(), None);
+            popped.encode(core.applied().0, |args| self.origin.add(request, args, core.keyspace(), clients));
+            self.probe_at = core.now();
+        }
     }
 
     /// Passes this turn's state to the health check, which may queue messages for the peers.
@@ -536,11 +590,12 @@ impl Forwarding {
                 warn!("closing the standalone connections with waiting requests: commits have stalled")
             }
         }
-        // Skip the clients whose blocked pop is already in an uncommitted entry, or their elements could be lost. The
-        // event loop closes those connections after their replies.
+        // Skip the clients whose blocked pop is already in an uncommitted entry, so that they still get their elements.
+        // The event loop closes those connections after their replies.
         let served = clients.served.connections();
         let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
         let connections = self.origin.busy_connections().chain(others).collect();
+        self.origin.as_ended_run().into_iter().for_each(|run| clients.returns.note_ended_run(run));
         self.origin.drop_connections(&connections);
         requests.close(&connections, clients);
     }

@@ -51,12 +51,13 @@ use std::time::Duration;
 use ::log::error;
 use siphasher::sip::SipHasher13;
 
+use super::inbox::DROPPED;
 use super::mistakes::{Mistake, makes};
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
-use crate::member::clients::{Clients, ConnectionId, Interest, NOBODY, Submitted, may_wait};
+use crate::member::clients::{Clients, ConnectionId, EndedRun, Interest, NOBODY, Submitted, may_wait};
 use crate::member::log::Core;
-use crate::member::message::{Appendix, Item, Message, Parcel, Restrictions};
+use crate::member::message::{Appendix, Item, Message, Parcel, ParcelContent, Restrictions};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
@@ -374,6 +375,49 @@ impl Origin {
         }
     }
 
+    /// The current run, and the writes in the queue that may be in the log, each with its number.
+    fn sent_writes(&self) -> Option<(Run, impl Iterator<Item = (u64, &Pending)>)> {
+        let run = self.run?;
+        let sent = (run.first..).zip(self.queue.iter().take(run.ever_sent));
+        Some((run, sent.filter(|(_, pending)| pending.role == Role::Write)))
+    }
+
+    /// What is needed to recognize this member's pops in the log after the current run has ended.
+    pub(super) fn as_ended_run(&self) -> Option<EndedRun> {
+        let (Run { id, term, .. }, writes) = self.sent_writes()?;
+        let writes = writes.map(|(number, it)| (number, it.request.is_returnable.then_some(it.request.connection)));
+        Some(EndedRun { id, term, writes: writes.collect() })
+    }
+
+    /// Tells the leader which scripts come from closed connections, if there are any. The leader drops them, with the
+    /// later writes of their connections, when a request reaches the time limit.
+    pub(super) fn report_closed(&self, clients: &Clients) -> Option<Message> {
+        let ((run, writes), mut connections) = (self.sent_writes()?, BTreeSet::new());
+        let writes = Vec::from_iter(writes.filter_map(|(number, write)| {
+            let connection = write.request.connection;
+            if clients.is_closed(&write.request) && write.request.spec.has_script(&write.args()) {
+                connections.insert(connection);
+            }
+            connections.contains(&connection).then_some((number, connection.0))
+        }));
+        (!writes.is_empty()).then(|| ParcelContent::OfClosed { run: run.id, writes }.encode(run.term))
+    }
+
+    /// Drops the read-only scripts of closed connections that are ready to run, with the other reads of those
+    /// connections. The driver has held back their later writes.
+    pub(crate) fn drop_reading_scripts_of_closed(&mut self, clients: &mut Clients) {
+        for read in &self.expensive {
+            if clients.is_closed(&read.request) && read.request.spec.has_script(&read.args()) {
+                clients.close(read.request.connection);
+            }
+        }
+    }
+
+    /// While an entry is applied: the request of this member to which the next write belongs, unless that is a mark.
+    pub(crate) fn next_writer(&self) -> Option<&Submitted> {
+        self.queue.front().filter(|_| self.announced_left > 0 || self.is_in_outcome).map(|first| &first.request)
+    }
+
     /// Marks the requests of the run `id` as unsent, starting with number `from`, so that they are sent again.
     pub(super) fn resend(&mut self, id: u64, from: u64) {
         if let Some(run) = self.run.as_mut().filter(|run| run.id == id) {
@@ -519,6 +563,7 @@ impl Origin {
                         connection: NOBODY,
                         interest: Interest::default(),
                         requester: None,
+                        is_returnable: false,
                         ..read.request
                     };
                     let barrier = self.new_pending(request, Vec::new(), Role::Barrier);
@@ -615,6 +660,9 @@ impl Origin {
                     let Submitted { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
+                if bytes == DROPPED {
+                    clients.close(write.request.connection);
+                }
                 if self.finish(&write, clients) {
                     clients.answer(&write.request, &write.args(), keyspace, bytes);
                 }
@@ -699,9 +747,8 @@ impl Origin {
     /// Closes the connections with a write that may be in the log, but whose reply can no longer be determined, as
     /// after a snapshot has replaced the log. The other requests continue in a new run.
     pub(super) fn close_writers(&mut self, clients: &mut Clients) {
-        let ever_sent = self.queue.iter().take(self.run.map_or(0, |run| run.ever_sent));
-        let writers = ever_sent.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
-        let writers = writers.collect();
+        let writes = self.sent_writes().into_iter().flat_map(|(_, writes)| writes);
+        let writers = writes.map(|(_, write)| write.request.connection).collect();
         self.drop_connections(&writers);
         writers.into_iter().for_each(|connection| clients.close(connection));
     }
@@ -750,6 +797,14 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 /// changes, and `EVALSHA` uses the leader's script cache.
 fn needs_leader(request: &Submitted) -> bool {
     request.is_write() || request.spec.op == Op::Script
+}
+
+#[cfg(test)]
+impl Origin {
+    pub(crate) fn has_return(&self) -> bool {
+        let mut own = self.queue.iter().filter(|it| it.request.connection == NOBODY && it.role == Role::Write);
+        own.any(|it| crate::redis::keyspace::returns::Popped::decode(it.request.spec, &it.args()).is_some())
+    }
 }
 
 #[cfg(test)]

@@ -10,8 +10,11 @@
 //! Lists and changes are limited in size, so that subscribers can neither saturate the links nor fill the peers'
 //! memory. If there are too many changes, they are not sent, and a *review*, which runs once a second, sends a new list
 //! instead. A list that is too long is truncated, and the peers then count too few subscribers.
+//!
+//! A broken connection does not end a peer's subscriptions, and some locks count as free once their channel has no
+//! subscriber. So the peer's counts [stay](StaleCounts) until it must have disconnected its subscribers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
@@ -33,6 +36,50 @@ const OVERHEAD_BYTES: usize = 64;
 const _: () = assert!(MAX_CHANGED * OVERHEAD_BYTES > MAX_BYTES);
 /// How often a member checks which peers need a new list.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a peer's counts stay after its connection has broken. A peer that was frozen for that long closes its
+/// standalone connections when it resumes. One that is cut off closes them after five seconds without a leader, and its
+/// leader may go on for another five if the two are cut off together.
+const TIME_TO_CLOSE: Duration = Duration::from_secs(10);
+/// How long a peer's counts stay after it has opened a new connection. If it has subscribers, it begins with their list.
+const TIME_FOR_LIST: Duration = Duration::from_secs(2);
+
+/// The peers whose counts came on a connection that has ended.
+#[derive(Debug, Default)]
+pub(super) struct StaleCounts {
+    /// When each peer's counts are dropped, unless a new list replaces them.
+    until: BTreeMap<Id, Time>,
+    /// Those of them that have closed the connection themselves.
+    hung_up: BTreeSet<Id>,
+}
+
+impl StaleCounts {
+    pub(super) fn note_disconnected(&mut self, peer: Id, now: Time) {
+        self.until.insert(peer, now + TIME_TO_CLOSE);
+    }
+
+    pub(super) fn note_hung_up(&mut self, peer: Id) {
+        self.hung_up.insert(peer);
+    }
+
+    pub(super) fn note_connected(&mut self, peer: Id, now: Time) {
+        self.until.insert(peer, now + TIME_FOR_LIST);
+        self.hung_up.remove(&peer);
+    }
+
+    pub(super) fn note_list(&mut self, peer: Id) {
+        self.until.remove(&peer);
+    }
+
+    /// Drops the counts whose subscribers are gone. That is so at once if a peer has closed its connection and accepts
+    /// no new one, because its process has then ended.
+    pub(super) fn expire(&mut self, now: Time, is_unreachable: impl Fn(Id) -> bool, channels: &mut Channels) {
+        let has_ended = |peer: &Id| self.hung_up.contains(peer) && is_unreachable(*peer);
+        for (peer, _) in self.until.extract_if(.., |peer, until| *until <= now || has_ended(peer)) {
+            channels.elsewhere.remove(&peer.0);
+        }
+        self.hung_up.retain(|peer| self.until.contains_key(peer));
+    }
+}
 
 /// What this member has sent to its peers.
 #[derive(Debug, Default)]

@@ -98,16 +98,22 @@ impl Store {
         hooks.begin_entry();
         run_batch(&mut self.keyspace, batch, hooks);
         hooks.end_entry(&mut self.keyspace);
-        self.log_flushes(index);
         if let Some(id) = batch.checkpoint() {
             self.checkpoint = Some(Checkpoint { id, index, keys: self.keyspace.lend() });
         }
     }
 
     /// Prints a log line for each `FLUSHALL` or `FLUSHDB` in the entry `index`, which was just applied.
-    fn log_flushes(&mut self, index: Index) {
+    ///
+    /// `is_replayed` means that the entry was in the data directory at startup. An earlier process has then warned of
+    /// the flush already, unless it ended just before applying the entry.
+    pub(crate) fn log_flushes(&mut self, index: Index, is_replayed: bool) {
         for Flush { database, keys } in self.keyspace.take_flushes() {
             let command = database.map_or("FLUSHALL".to_owned(), |number| format!("FLUSHDB of database {number}"));
+            if is_replayed {
+                info!("replaying entry {index} from before the start, which has {command}");
+                continue;
+            }
             log!(
                 if keys > 0 { Level::Warn } else { Level::Info },
                 "entry {index} has run {command}, keys removed: {keys}. `--dump --until {index}` gives the keys from before"

@@ -39,6 +39,7 @@ use crate::member::log::batch::Record;
 use crate::member::log::{Core, Leadership, Upgrade};
 use crate::member::options::Options;
 use crate::redis::LogVersion;
+use crate::redis::packed::packed_len;
 use leasekv::consensus::{Index, Time};
 
 /// The minimum interval between log entries that only make keys expire. An idle leader appends such entries because
@@ -259,6 +260,13 @@ impl Proposer {
             Requests::refuse_too_new_writes(&mut proposal, core.log_time.version());
             let start = if core.has_trials() { mark_requests(&mut proposal) } else { 0 };
             (proposal.logged, proposal.growth) = (start..proposal.writes.len(), proposal.growth + forwarded.growth);
+            if proposal.requests.iter().any(|request| request.is_returnable) {
+                let mut offset = start;
+                for (write, args) in proposal.each(&proposal.writes[start..]).filter(|(it, _)| it.is_write()) {
+                    clients.returns.note_logging(write, core.consensus.term(), offset);
+                    offset += packed_len(&args);
+                }
+            }
             inbox.pack(parcels, &mut proposal.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([core.log_time.stamp(now, version, checkpoint, &proposal.writes)])

@@ -87,6 +87,9 @@ pub(super) fn serve_pops(
                 None => trial.request(request.spec, &args, reply),
             }
             request.stop_timer(timer, &args, trial.keyspace());
+            if trial.outcome_bytes() > start {
+                clients.returns.note_logging(&request, term, start);
+            }
             if request.interest.is_observed() {
                 observed_requests.push(TriedRequest::new(
                     request.clone(),

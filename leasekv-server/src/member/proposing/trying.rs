@@ -74,13 +74,13 @@ pub(super) fn try_proposal(
     space: &Space,
 ) -> VecDeque<Batch> {
     let (term, now, options) = (core.consensus.term(), core.now(), &core.options);
-    let mut serve = |trial: &mut Trial<'_>, observed: &mut Vec<TriedRequest>| {
+    let serve = |trial: &mut Trial<'_>, clients: &mut Clients, observed: &mut Vec<TriedRequest>| {
         if may_run_pops {
             serve_pops(trial, clients, observed, options, term, now);
         }
     };
     let unapplied = core.consensus.log().entries_from(core.applied().next());
-    let keyspace = &mut core.store.keyspace;
+    let (log, keyspace) = (core.consensus.log(), &mut core.store.keyspace);
     let mut clock = keyspace.clock();
     let earlier = Vec::from_iter(unapplied.into_iter().filter_map(|entry| entry.command()).map(|batch| {
         batch.update_clock(&mut clock);
@@ -97,7 +97,7 @@ pub(super) fn try_proposal(
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
         trial.defers_flushes = true;
         for (request, args) in proposal.each(&proposal.writes) {
-            let start = request.interest.is_observed().then(|| trial.outcome_bytes());
+            let start = trial.outcome_bytes();
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
             let run = |reply: &mut Reply| match request.only_checks {
@@ -111,7 +111,10 @@ pub(super) fn try_proposal(
                 break;
             }
             request.stop_timer(timer, &args, trial.keyspace());
-            if let Some(start) = start {
+            if trial.outcome_bytes() > start {
+                clients.returns.note_logging(request, term, start);
+            }
+            if request.interest.is_observed() {
                 let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
                 tried.observed.push(TriedRequest::new(request.clone(), &args, tried.replies.last(), calls, writes));
             }
@@ -131,7 +134,7 @@ pub(super) fn try_proposal(
             if trial.take_has_added_entries() {
                 trial.mark(PositionMark::Boundary.mark());
             }
-            serve(trial, &mut tried.observed);
+            serve(trial, clients, &mut tried.observed);
             count += 1;
             if trial.outcome_bytes() >= options.entry_bytes
                 || tried.replies.bytes() + withheld_bytes >= options.max_gathered_bytes
@@ -143,8 +146,8 @@ pub(super) fn try_proposal(
         let own_end = stopwatch.read();
         let direct_work = (count > 0).then(|| own_end.saturating_sub(started));
         let work = || stopwatch.read().saturating_sub(own_end);
-        inbox.try_parcels(parcels, trial, options.entry_bytes, direct_work, work, |trial| {
-            serve(trial, &mut tried.observed)
+        inbox.try_parcels(parcels, trial, options.entry_bytes, direct_work, work, log, |trial| {
+            serve(trial, clients, &mut tried.observed)
         });
         // One number stands for the growth both on disk and in memory, so take the larger of the two.
         let after = trial.keyspace();

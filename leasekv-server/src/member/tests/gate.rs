@@ -80,6 +80,7 @@ fn a_leader_without_a_trial_logs_nothing_that_an_earlier_release_rejects() {
                 let submitted = Submitted {
                     requester: None,
                     only_checks: false,
+                    is_returnable: false,
                     connection: ConnectionId(1),
                     protocol: Protocol::Resp2,
                     is_readonly: false,

@@ -17,6 +17,11 @@ impl Member {
         self.requests.unfinished().is_some()
     }
 
+    /// Whether this member has sent popped elements back to their key.
+    pub(crate) fn is_returning(&self) -> bool {
+        self.forwarding.origin.has_return()
+    }
+
     pub(crate) fn consensus_mut(&mut self) -> &mut Consensus<Batch> {
         &mut self.core.consensus
     }

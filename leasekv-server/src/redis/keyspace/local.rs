@@ -1,6 +1,7 @@
 //! The state of a keyspace that is this member's own.
 
 use std::mem::{swap, take};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use super::moment::Ticks;
@@ -31,6 +32,8 @@ pub(super) struct Local {
     pub(super) reclaiming: Reclaiming,
     pub(super) calls: CallRecorder,
     pub(super) flushes: Vec<Flush>,
+    /// Whether a request has reached the time limit since the member has last asked.
+    pub(super) has_reached_time_limit: AtomicBool,
     pub(super) refuses_flushes: bool,
     pub(super) ticks: Ticks,
     /// `None` unless a member has seeded it.
@@ -50,6 +53,7 @@ impl Local {
             reclaiming,
             calls: _,
             flushes: _,
+            has_reached_time_limit: _,
             refuses_flushes,
             ticks,
             rng,

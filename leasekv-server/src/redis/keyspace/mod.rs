@@ -38,6 +38,7 @@ mod tests;
 pub use clock::Clock;
 pub(crate) use commands::streams;
 pub(crate) use execution::prefetch::PREFETCHED_REQUESTS;
+pub(crate) use execution::returns;
 pub(crate) use execution::savepoint::{any_write, can_redo};
 pub(crate) use execution::sizes::Estimate;
 pub use execution::{outcome, padding_bytes, trial, waiting};

@@ -3,7 +3,8 @@
 //! These commands wait until enough members have stored the client's writes. The leader knows how much of the log each
 //! member has stored. A follower does not, so it polls the leader while a client is waiting. Such a poll is called a
 //! *survey* here. For each member, the leader's response gives the last committed entry on that member's disk. The code
-//! calls this list the *copies*.
+//! calls this list the *copies*. A `WAIT` for all followers also needs them to apply the writes, and for that the leader
+//! polls the followers.
 //!
 //! A *turn* is one iteration of the event loop.
 
@@ -29,9 +30,9 @@ pub(super) struct Waiters {
     ids: BTreeSet<u64>,
     /// The time by which the event loop must run again: the earliest timeout of a client, or the next survey.
     pub(super) deadline: Option<Time>,
-    /// When the leader was last polled.
+    /// When the last survey was sent.
     surveyed_at: Option<Time>,
-    /// When to poll the leader next. `None` if no client needs that.
+    /// When to send the next survey. `None` if no client needs that.
     survey_at: Option<Time>,
 }
 
@@ -41,7 +42,7 @@ impl Waiters {
         self.ids.insert(id);
     }
 
-    /// Polls the leader for the members' progress, if a survey is due. Call this before the turn's messages are sent.
+    /// Asks for the members' progress, if a survey is due. Call this before the turn's messages are sent.
     pub(super) fn survey(&mut self, node: &mut Node) {
         if self.survey_at.take_if(|at| *at <= node.now()).is_some() {
             self.surveyed_at = Some(node.now());
@@ -84,7 +85,7 @@ impl Waiters {
             // While earlier requests are unanswered, the `WAIT` cannot end, and so needs neither a timer nor a survey.
             if client.waiting() == 0 {
                 *deadline = earliest(*deadline, wait.deadline);
-                if !node.member.is_leader() {
+                if !node.member.is_leader() || wait.awaits_apply(client.is_standalone, node) {
                     let interval = (now.since(wait.since) / 4).clamp(MIN_SURVEY_INTERVAL, MAX_SURVEY_INTERVAL);
                     *survey_at = earliest(*survey_at, Some(surveyed_at.map_or(now, |at| at + interval)));
                 }

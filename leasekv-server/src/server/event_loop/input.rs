@@ -185,7 +185,7 @@ impl Input {
         if let Err(reason) = read {
             return close(&connection, &reason, shared);
         }
-        unblock_if_closed(&connection, &mut shared.node);
+        unblock_if_closed(&mut connection, &mut shared.node);
         if connection.is_paused {
             self.paused.push(index);
         }

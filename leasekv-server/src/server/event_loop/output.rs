@@ -234,7 +234,7 @@ impl Output {
         // A blocked request would keep a closing connection open forever, so cancel it. This is not needed during a
         // shutdown, which does not wait for blocked requests.
         if !shared.is_shutdown_requested {
-            unblock_if_closed(&connection, &mut shared.node);
+            unblock_if_closed(&mut connection, &mut shared.node);
         }
         let id = ConnectionId(connection.id);
         shared.connections.put_back(connection);

@@ -119,6 +119,11 @@ pub(crate) fn time_since_input(_: &TcpStream) -> std::time::Duration {
     std::time::Duration::ZERO
 }
 
+/// As on a system that does not tell.
+pub(crate) fn times_since_data_and_packet(_: &TcpStream) -> [Duration; 2] {
+    [Duration::ZERO; 2]
+}
+
 pub(crate) fn undelivered_bytes(socket: &TcpStream) -> usize {
     with_network(|network| network.undelivered_bytes(socket.0))
 }

@@ -4,6 +4,7 @@ mod cluster_port;
 mod connection_limits;
 mod disconnects;
 mod freezes;
+mod giving_up;
 mod pipelines;
 mod reply_buffers;
 pub(crate) mod reserved_connections;

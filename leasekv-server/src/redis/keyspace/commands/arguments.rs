@@ -7,7 +7,7 @@ use crate::redis::errors::Error;
 use crate::redis::number::{self, float};
 
 /// Whether an argument is this keyword, in upper or lower case.
-pub(super) fn is(arg: &[u8], word: &str) -> bool {
+pub(in crate::redis::keyspace) fn is(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
@@ -70,7 +70,7 @@ pub(super) fn positions(start: i64, stop: i64, len: usize) -> Range<usize> {
 }
 
 /// The first `count` positions of `all`, or the last `count` if `is_at_end`. Fewer if `all` is shorter.
-pub(super) fn first_or_last(all: Range<usize>, count: usize, is_at_end: bool) -> Range<usize> {
+pub(in crate::redis::keyspace) fn first_or_last(all: Range<usize>, count: usize, is_at_end: bool) -> Range<usize> {
     let count = count.min(all.len());
     match is_at_end {
         true => all.end - count..all.end,
@@ -87,7 +87,7 @@ pub(in crate::redis::keyspace) fn timeout(arg: &[u8]) -> Result<Duration, Error>
 }
 
 /// The arguments of LMPOP, ZMPOP and their blocking variants.
-pub(super) struct MpopArgs<'a> {
+pub(in crate::redis::keyspace) struct MpopArgs<'a> {
     pub keys: &'a [&'a [u8]],
     pub is_at_end: bool,
     pub count: usize,
@@ -95,7 +95,11 @@ pub(super) struct MpopArgs<'a> {
 
 impl<'a> MpopArgs<'a> {
     /// Parses the request. `ends` are the keywords for the two ends of the collection, such as LEFT and RIGHT.
-    pub(super) fn parse(args: &'a [&'a [u8]], ends: [&str; 2], blocks: bool) -> Result<MpopArgs<'a>, Error> {
+    pub(in crate::redis::keyspace) fn parse(
+        args: &'a [&'a [u8]],
+        ends: [&str; 2],
+        blocks: bool,
+    ) -> Result<MpopArgs<'a>, Error> {
         let rest = &args[1 + usize::from(blocks)..];
         let keys = at_least(1, rest[0], "ERR numkeys should be greater than 0")?;
         let (keys, mut rest) = rest[1..].split_at_checked(keys).ok_or(Error::SYNTAX)?;

@@ -19,7 +19,7 @@ use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::keyspace::storage::{events, watched};
 use crate::redis::op::{Op, handler_ops, internal_ops, mixed_ops, read_ops, server_ops, write_ops};
 use crate::redis::reply::{Protocol, Reply};
-use crate::redis::request_limits::Guard;
+use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::rights::Requester;
 use crate::redis::rng::Rng;
 use crate::redis::script::Library;
@@ -255,7 +255,20 @@ impl Keyspace {
     ) {
         reply.guard = Some(Guard::new(&self.local.limits));
         self.run_read(requester, spec, args, now_ms, reply);
-        reply.guard = None;
+        reply.guard.take().inspect(|guard| self.note_limit(guard));
+    }
+
+    /// Records whether the request that has just run under `guard` has reached the time limit.
+    #[inline]
+    pub(super) fn note_limit(&self, guard: &Guard) {
+        if guard.reached() == Some(Limit::Time) {
+            self.local.has_reached_time_limit.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a request has reached the time limit since the last call.
+    pub(crate) fn take_has_reached_time_limit(&mut self) -> bool {
+        std::mem::take(self.local.has_reached_time_limit.get_mut())
     }
 
     pub(super) fn run_read(

@@ -10,6 +10,7 @@
 //! | `savepoint` | undoes changes, and runs the entries in flight under a trial |
 //! | [`outcome`] | the writes of a trial, in parts for the log |
 //! | [`waiting`] | the keys and timeouts of blocking requests |
+//! | `returns` | puts back what a blocking pop has taken |
 //! | `sizes` | estimates of the length of values and replies, and statistics |
 //! | `counting` | counts hits, misses and expired keys |
 //! | `prefetch` | loads the keys of the next requests into the processor's cache |
@@ -22,6 +23,7 @@ mod functions;
 mod old_scripts;
 pub mod outcome;
 pub(super) mod prefetch;
+pub(crate) mod returns;
 pub(super) mod savepoint;
 mod scripts;
 pub(super) mod sizes;

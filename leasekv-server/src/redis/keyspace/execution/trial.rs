@@ -179,6 +179,11 @@ impl Trial<'_> {
         self.outcome.len()
     }
 
+    /// A copy of the outcome so far.
+    pub(super) fn outcome_so_far(&self) -> Vec<u8> {
+        self.outcome.to_vec()
+    }
+
     /// Whether a write [may have added entries](may_add_entries) to a stream since the last call.
     pub(crate) fn take_has_added_entries(&mut self) -> bool {
         std::mem::take(&mut self.has_added_entries)
@@ -286,6 +291,7 @@ impl Trial<'_> {
         reply.guard = Some(Guard::new(&self.keyspace.local.limits));
         self.run(spec, args, reply);
         let guard = reply.guard.take().expect("the guard was set above");
+        self.keyspace.note_limit(&guard);
         let reply_bytes = if self.logs_reply { reply.position() - start } else { 0 };
         let limit = guard.reached().or_else(|| self.lacking_space(reply_bytes));
         if limit.is_none() && !self.is_deferred {

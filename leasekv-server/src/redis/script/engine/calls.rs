@@ -73,8 +73,9 @@ fn format_numbers(stack: &Stack<'_>, to: &mut Numbers) -> Result<(), &'static st
             _ => return Err(WRONG_ARGUMENT),
         };
         match number as i64 {
-            // An integer of up to 17 digits needs no rounding. The bits tell 0 from -0.
-            whole if (whole as f64).to_bits() == number.to_bits() && number.abs() < 1e17 => {
+            // An integer of up to 17 digits needs no rounding. Lua's -0 becomes 0, because commands take no "-0" for an
+            // integer.
+            whole if whole as f64 == number && number.abs() < 1e17 => {
                 to.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes());
             }
             _ => to.extend_from_slice(&format::general(number, 17)),

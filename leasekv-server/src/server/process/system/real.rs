@@ -103,10 +103,16 @@ pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
 
 /// The time since data last arrived at a TCP socket. Returns zero if this is unknown, as on systems other than Linux.
 pub(crate) fn time_since_input(socket: &TcpStream) -> Duration {
+    times_since_data_and_packet(socket)[0]
+}
+
+/// The time since data last arrived at a TCP socket, and the time since any packet did, such as a FIN. Both are zero if
+/// this is unknown.
+pub(crate) fn times_since_data_and_packet(socket: &TcpStream) -> [Duration; 2] {
     const IPPROTO_TCP: c_int = 6;
     const TCP_INFO: c_int = 11;
-    // The beginning of `struct tcp_info`, up to `tcpi_last_data_recv`.
-    let mut info = [0_u32; 14];
+    // The beginning of `struct tcp_info`, up to `tcpi_last_data_recv` and `tcpi_last_ack_recv`.
+    let mut info = [0_u32; 15];
     let mut len = size_of_val(&info) as u32;
     // SAFETY: this is the declaration in POSIX, and the call writes at most `len` bytes to `info`.
     #[expect(unsafe_code, reason = "rustix has no function for this option")]
@@ -117,7 +123,7 @@ pub(crate) fn time_since_input(socket: &TcpStream) -> Duration {
             }
             getsockopt(socket.as_raw_fd(), IPPROTO_TCP, TCP_INFO, info.as_mut_ptr().cast(), &raw mut len) == 0
         };
-    Duration::from_millis(if is_known { info[13].into() } else { 0 })
+    [info[13], info[14]].map(|ms| Duration::from_millis(if is_known { ms.into() } else { 0 }))
 }
 
 /// Reads the monotonic clock that stops while the machine is suspended.

@@ -36,6 +36,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use crate::budget::Budget;
 use crate::member::{ConnectionId, Member, Port, Viewers};
@@ -173,6 +174,8 @@ pub struct Client {
     /// The number of bytes that were written to the socket during a burst of pushed messages, ahead of the event loop's
     /// regular flush. The next flush counts these bytes as sent, and resets the field.
     pub(crate) sent_early: usize,
+    /// Set once the client has closed its sending side: when it did so, and for how long it had sent nothing by then.
+    pub(crate) half_closed: Option<(Time, Duration)>,
     backlog: Backlog,
 }
 
@@ -352,6 +355,7 @@ impl Client {
             closing_reason: None,
             closes_at: None,
             sent_early: 0,
+            half_closed: None,
             backlog: Backlog::default(),
         }
     }
@@ -478,6 +482,11 @@ impl Client {
     /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
     pub fn blocking_bytes(&self) -> Option<usize> {
         self.backlog.pending.back()?.request.blocking_bytes
+    }
+
+    /// The arrival time of the newest request that the Raft layer has not answered yet.
+    pub(crate) fn newest_arrival(&self) -> Option<Time> {
+        Some(self.backlog.pending.back()?.request.at)
     }
 
     /// The estimated total size of the replies to all unanswered requests, in bytes.

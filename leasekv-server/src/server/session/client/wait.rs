@@ -7,6 +7,7 @@ use crate::redis::op::Op;
 use crate::redis::{Error, Reply, Spec};
 use crate::server::process::node::Node;
 use leasekv::consensus::{Index, Time};
+use leasekv::id::Id;
 
 /// A longer timeout is treated as no timeout.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -39,6 +40,10 @@ impl Copies {
     }
 }
 
+fn connected_followers(node: &Node) -> impl Iterator<Item = Id> {
+    node.member.members().peers().iter().copied().filter(|id| node.is_reachable(*id))
+}
+
 impl Wait {
     pub(crate) fn parse(spec: &Spec, args: &[&[u8]], now: Time) -> Result<Wait, Error> {
         let (local, replicas) = match spec.op {
@@ -56,6 +61,23 @@ impl Wait {
         let timeout = Duration::from_millis(u64::try_from(ms).map_err(|_| Error::constant("ERR timeout is negative"))?);
         let deadline = (!timeout.is_zero() && timeout <= MAX_TIMEOUT).then(|| now + timeout);
         Ok(Wait { local, replicas, since: now, deadline })
+    }
+
+    /// Whether a follower counts only once its `READONLY` clients see the writes. That is so for a `WAIT` at the
+    /// leader's cluster port that asks for all connected followers, because its client may then read at any of them.
+    pub(crate) fn awaits_apply(self, is_standalone: bool, node: &Node) -> bool {
+        let asks_for_all = || self.replicas >= connected_followers(node).count() as i64;
+        self.local.is_none() && !is_standalone && node.member.is_leader() && asks_for_all()
+    }
+
+    /// The copies of the entry `index` that count for this request.
+    pub(crate) fn copies(self, index: Index, is_standalone: bool, node: &Node) -> Copies {
+        let mut copies = Copies::of(index, node);
+        let is_behind = |id: &Id| node.member.has_yet_to_apply(*id, index);
+        if self.awaits_apply(is_standalone, node) && connected_followers(node).any(|id| is_behind(&id)) {
+            copies.elsewhere = copies.elsewhere.min(connected_followers(node).filter(|id| !is_behind(id)).count());
+        }
+        copies
     }
 
     /// Whether the writes are stored on as many disks as the request asks for.

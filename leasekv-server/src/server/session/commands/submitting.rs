@@ -172,7 +172,7 @@ fn enqueue_and_submit(
         arrived_at: now,
     };
     let requester = has_script.then(|| client.requester(caller.from));
-    shared.node.member.submit_with(request, interest, requester, args);
+    shared.node.member.submit_with(request, interest, requester, !client.reply_mode.is_silent(), args);
     // After a change of `notify-keyspace-events`, hold later requests until the change is applied. Otherwise a
     // pipelined `CONFIG GET`, which the server answers at once, would return the old value.
     client.must_drain = spec.op == Op::SetEvents;

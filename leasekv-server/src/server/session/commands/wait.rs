@@ -47,14 +47,15 @@ fn check_role(client: &Client, spec: &Spec, shared: &Shared) -> Result<(), Error
 
 /// Whether the client is blocked only by its `WAIT`: all earlier requests are answered, but there are too few copies.
 pub(crate) fn is_blocked(client: &Client, node: &Node) -> bool {
-    client.waiting() == 0 && client.wait.is_some_and(|wait| !wait.is_met(Copies::of(client.written, node)))
+    client.waiting() == 0
+        && client.wait.is_some_and(|wait| !wait.is_met(wait.copies(client.written, client.is_standalone, node)))
 }
 
 /// Replies to the client's `WAIT` once all earlier requests are answered and there are enough copies. If `is_over` is
 /// true, for example after the timeout, it replies even with too few copies.
 pub(crate) fn end(client: &mut Client, output: &mut Output, node: &Node, is_over: bool) {
     if let Some(wait) = client.wait.filter(|_| client.waiting() == 0) {
-        let copies = Copies::of(client.written, node);
+        let copies = wait.copies(client.written, client.is_standalone, node);
         if is_over || wait.is_met(copies) {
             client.wait = None;
             client.reply(output, |reply| wait.reply(copies, reply));

@@ -2,6 +2,8 @@
 //!
 //! - No worker stays blocked beside a job, or beyond its timeout. None times out early.
 //! - Each job is delivered once, or is still there. Only a pop that was under way when its worker was lost may lose one.
+//! - No job is returned to its queue twice, or after it was sent to a worker. To show that, some workers leave by closing
+//!   only their sending side. The server cannot tell that from a full close, but they see all that it still sends.
 //! - No worker gets a job while one that was blocked at its member before it came still is, except in place of its timeout,
 //!   or behind a slow link.
 //! - A change of rights loses no job. A worker that has lost its right does not stay blocked, and the others notice nothing.
@@ -22,12 +24,12 @@ use crate::simulation::judge::read;
 use crate::simulation::service::Cause;
 use crate::simulation::system::with_network;
 
-/// How to push, to pop and to count. `@` stands for the queue, `%` for a job, and `~` for a timeout.
+/// How to push, to pop and to list the jobs. `@` stands for the queue, `%` for a job, and `~` for a timeout.
 const KINDS: [[&str; 3]; 4] = [
-    ["RPUSH @ %", "BLPOP @ ~", "LLEN @"],
-    ["LPUSH @ %", "BRPOP @:other @ ~", "LLEN @"],
-    ["RPUSH @ %", "BLMOVE @ @:done LEFT RIGHT ~", "LLEN @"],
-    ["ZADD @ 1 %", "BZPOPMIN @ ~", "ZCARD @"],
+    ["RPUSH @ %", "BLPOP @ ~", "LRANGE @ 0 -1"],
+    ["LPUSH @ %", "BRPOP @:other @ ~", "LRANGE @ 0 -1"],
+    ["RPUSH @ %", "BLMOVE @ @:done LEFT RIGHT ~", "LRANGE @ 0 -1"],
+    ["ZADD @ 1 %", "BZPOPMIN @ ~", "ZRANGE @ 0 -1"],
 ];
 /// How long a member leaves a job to a worker at another member, which may claim it twice.
 const TIME_FOR_RIVAL: Duration = Duration::from_millis(2 * 220);
@@ -141,9 +143,9 @@ impl Round {
         });
     }
 
-    fn jobs(&self, keyspace: &Keyspace) -> usize {
+    fn jobs(&self, keyspace: &Keyspace) -> Vec<String> {
         let reply = read(keyspace, 0, &words(&self.kind[2].replace('@', &self.queue)));
-        integers(&String::from_utf8_lossy(&reply))[0] as usize
+        jobs_in(&String::from_utf8_lossy(&reply)).collect()
     }
 
     fn waiting(&self) -> impl Iterator<Item = &Worker> {
@@ -158,7 +160,7 @@ impl Round {
         };
         let (member, stats) = (&shared.node.member, shared.node.member.stats());
         let is_blocked = cluster.is_blocked(self.workers[position].id);
-        let (is_idle, has_job) = (stats.waiting + stats.held == 0, self.jobs(member.keyspace()) > 0);
+        let (is_idle, has_job) = (stats.waiting + stats.held == 0, !self.jobs(member.keyspace()).is_empty());
         let rivals = self.workers.iter().filter(|it| cluster.connections[it.id].member != connection.member).count();
         let worker = &mut self.workers[position];
         if worker.state == State::Lost && worker.blocked_at.is_some() && is_idle && self.sent == 0 {
@@ -191,7 +193,7 @@ impl Round {
         let waiting = self.workers.iter_mut().filter(|it| it.state == State::Waiting);
         if let Some(worker) = waiting.min_by_key(|it| cluster.is_blocked(it.id)) {
             worker.state = State::Lost;
-            [Cluster::close, Cluster::reset][cluster.rng.random_range(0..2)](cluster, worker.id);
+            [Cluster::close, Cluster::reset, Cluster::half_close][cluster.rng.random_range(0..3)](cluster, worker.id);
         }
     }
 
@@ -217,7 +219,7 @@ impl Round {
     fn push(&mut self, cluster: &mut Cluster, owner: Owner) {
         let sees_job = |it: &Worker| {
             let member = cluster.machines[cluster.connections[it.id].member].member();
-            member.is_some_and(|member| self.jobs(member.keyspace()) > 0)
+            member.is_some_and(|member| !self.jobs(member.keyspace()).is_empty())
         };
         if self.pusher.is_some() || self.acknowledged > self.workers.len() || self.waiting().any(sees_job) {
             return;
@@ -270,6 +272,10 @@ impl Round {
             cluster.crash_for(leader, down);
         }
     }
+}
+
+fn jobs_in(reply: &str) -> impl Iterator<Item = String> {
+    reply.lines().filter(|line| line.starts_with("job")).map(str::to_owned)
 }
 
 fn leader_of(cluster: &Cluster, member: usize) -> Option<usize> {
@@ -325,6 +331,13 @@ impl Probe for Workers {
     }
 
     fn on_news(&mut self, cluster: &mut Cluster, id: ConnectionId) -> Result<(), Complaint> {
+        let has_left = |round: &&mut Round| round.workers.iter().any(|it| it.id == id && it.state != State::Waiting);
+        if let Some(round) = self.rounds.iter_mut().rfind(has_left) {
+            while let Some(News::Reply(reply)) = next_news(cluster, id) {
+                round.delivered.extend(jobs_in(&reply));
+            }
+            return Ok(());
+        }
         let (Some(round), Some(news)) = (self.rounds.last_mut(), next_news(cluster, id)) else {
             return Ok(());
         };
@@ -362,7 +375,7 @@ impl Probe for Workers {
         let may_time_out =
             !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.least_timeout();
         let may_overtake = may_time_out || worker.may_skip_line(cluster);
-        match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
+        match jobs_in(&reply).next() {
             Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
             Some(_) if !may_overtake && worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
                 return Err((id, "a worker overtakes an older one".to_owned()));
@@ -382,7 +395,13 @@ impl Probe for Workers {
 
     fn check_keys(&self, keyspace: &Keyspace) -> Result<(), Complaint> {
         for round in &self.rounds {
-            let (known, Round { sent, acknowledged, .. }) = (round.delivered.len() + round.jobs(keyspace), round);
+            let mut jobs = [round.delivered.clone(), round.jobs(keyspace)].concat();
+            jobs.sort_unstable();
+            if let Some([job, _]) = jobs.windows(2).find(|pair| pair[0] == pair[1]) {
+                let suspect = round.workers.iter().max_by_key(|it| it.state == State::Lost).expect("it had some");
+                return Err((suspect.id, format!("{job} is delivered or left twice")));
+            }
+            let (known, Round { sent, acknowledged, .. }) = (jobs.len(), round);
             let unsure = round.workers.iter().filter(|it| matches!(it.state, State::Waiting | State::Lost)).count();
             if known > *sent || known + unsure < *acknowledged {
                 let suspect = round.workers.iter().max_by_key(|it| it.state == State::Forgotten).expect("it had some");

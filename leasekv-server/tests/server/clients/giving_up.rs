@@ -1,0 +1,116 @@
+//! Tests of clients that time out and close their connections while their requests wait.
+
+use std::io::Read;
+use std::thread::sleep;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::client::{Client, Value, request};
+use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, with_and_without_tls};
+
+/// Well over the manual's 50 ms, within which a client may half-close and still get its reply.
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(200);
+
+with_and_without_tls!(a_pop_whose_client_has_timed_out_returns_its_element_although_memory_is_full);
+
+/// Sends a request, times out, and closes the sending side.
+fn give_up(mut client: Client, words: &[&str]) -> Client {
+    client.send(&request(words)).expect("it is open");
+    sleep(CLIENT_TIMEOUT);
+    let (client, socket) = client.split();
+    socket.shutdown_write();
+    client
+}
+
+fn rest_of(mut client: Client) -> String {
+    let mut text = String::new();
+    // The connection may end with a reset.
+    let _ = client.stream().read_to_string(&mut text);
+    text
+}
+
+fn a_pop_whose_client_has_timed_out_returns_its_element_although_memory_is_full(transport: Transport) {
+    let cluster = Cluster::start_over(transport, 3, &[STANDALONE, "--max-memory", "1000000"]);
+    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    cluster.submit_with_retries(&["RPUSH", "jobs", "a", "b"]);
+    cluster.submit_with_retries(&["SETRANGE", "filler", "900000", "x"]);
+    cluster.submit_with_retries(&["SET", "more", &"x".repeat(200_000)]);
+    cluster.submit_with_retries(&["RPUSH", "jobs", "c"]).assert_starts_with("OOM");
+    for is_standalone in [false, true] {
+        let leader = cluster.leader();
+        let worker = if is_standalone { cluster.standalone_client(leader) } else { cluster.client(leader) };
+        let followers = [1, 2].map(|step| (leader + step) % 3);
+        followers.iter().for_each(|position| cluster.freeze(*position));
+        let worker = give_up(worker, &["BLPOP", "jobs", "0"]);
+        followers.iter().for_each(|position| cluster.signal(*position, Signal::CONT));
+        assert!(!rest_of(worker).contains("jobs"));
+        let jobs = Value::List(vec![Value::bulk("a"), Value::bulk("b")]);
+        await_reply("the job is back", || cluster.submit_with_retries(&["LRANGE", "jobs", "0", "-1"]), &jobs);
+    }
+}
+
+/// The member finds the request and the end of the connection together, as after a half-close.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pop_whose_client_has_timed_out_while_its_member_was_frozen_takes_nothing_for_good() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    cluster.submit_with_retries(&["RPUSH", "jobs", "a"]);
+    for position in 0..3 {
+        let mut worker = cluster.standalone_client(position);
+        await_reply("the job is there", || worker.submit(&["LLEN", "jobs"]), &Value::Integer(1));
+        cluster.freeze(position);
+        let worker = give_up(worker, &["BLPOP", "jobs", "0"]);
+        cluster.signal(position, Signal::CONT);
+        assert_eq!(rest_of(worker), "");
+    }
+    await_reply("the job is back", || cluster.submit_with_retries(&["LLEN", "jobs"]), &Value::Integer(1));
+}
+
+/// The leader is frozen in its first script, so that all copies arrive before that one reaches the limit.
+#[test]
+fn after_the_time_limit_the_waiting_scripts_of_closed_connections_are_dropped_with_their_later_requests() {
+    let cluster = Cluster::with_data(1, &[STANDALONE, "--max-request-time", "1"]);
+    for (is_standalone, command) in [(false, "EVAL"), (true, "EVAL"), (false, "EVAL_RO"), (true, "EVAL_RO")] {
+        let connect = || if is_standalone { cluster.standalone_client(0) } else { cluster.client(0) };
+        let (mut first, mut observer) = (connect(), cluster.client(0));
+        observer.submit(&["DEL", "before", "behind", "alone"]);
+        let script = [command, "redis.log(redis.LOG_WARNING, ARGV[1]) while true do end", "0"];
+        let name = format!("begun {is_standalone} {command}.");
+        first.send(&request(&[&script[..], &[&name]].concat())).expect("it is open");
+        cluster.await_log(0, &name);
+        cluster.freeze(0);
+        let copy =
+            [request(&["INCR", "before"]), request(&[&script[..], &["copy"]].concat()), request(&["INCR", "behind"])];
+        let clients = [copy.concat(), copy.concat(), request(&["INCR", "alone"])].map(|bytes| {
+            let (mut client, socket) = connect().split();
+            client.send(&bytes).expect("it is open");
+            socket.shutdown_write();
+            client
+        });
+        cluster.signal(0, Signal::CONT);
+        first.read().expect("an error").assert_contains("time limit");
+        clients.into_iter().for_each(|client| drop(rest_of(client)));
+        let counts = Value::List(vec![Value::bulk("2"), Value::Null, Value::bulk("1")]);
+        await_reply("the writes have run", || observer.submit(&["MGET", "before", "behind", "alone"]), &counts);
+        assert!(!cluster.log(0).contains("copy"), "{name}");
+    }
+    let mut late = cluster.client(0);
+    late.send(&request(&["EVAL", "return redis.call('SET', 'late', 'yes')", "0"])).expect("it is open");
+    drop(late);
+    cluster.await_value(0, "late", "yes");
+}
+
+#[test]
+fn a_restart_warns_of_no_flush_again() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    cluster.submit_with_retries(&["FLUSHALL"]);
+    for position in 0..3 {
+        cluster.await_log(position, "has run FLUSHALL");
+        cluster.terminate(position);
+        cluster.restart(position);
+        cluster.submit_with_retries(&["SET", "after", &position.to_string()]);
+        cluster.await_value(position, "after", &position.to_string());
+        assert!(cluster.log(position).matches("has run FLUSHALL").count() <= 1, "{}", cluster.log(position));
+    }
+}
