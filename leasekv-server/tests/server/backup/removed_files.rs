@@ -67,7 +67,9 @@ fn peers_found_no_cluster_beside_histories_unless_those_have_no_entry() {
 fn one_history_keeps_all_members_from_founding_a_cluster() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.assert_works();
-    (0..3).for_each(|position| cluster.kill(position));
+    // A follower can apply a write before its disk has it. Unlike a kill, a stop waits for the disk.
+    cluster.terminate(0);
+    (1..3).for_each(|position| cluster.kill(position));
     for (position, line) in [EMPTY_IT, "rm -r ./*", "rm -r ./*"].into_iter().enumerate() {
         shell(&cluster, position, line);
         cluster.restart(position);
