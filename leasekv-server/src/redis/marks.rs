@@ -6,6 +6,10 @@ use super::op::Op;
 use super::specs::{MARK_PLACE, MARK_REPLY};
 use super::table::Spec;
 
+/// The logged reply to a request that the leader has dropped. The origin closes the connection instead of sending it.
+pub(crate) const DROPPED: &[u8] =
+    b"-ERR not run: the connection was closed, and a request has reached the time limit\r\n";
+
 /// Identifies a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {

@@ -49,7 +49,7 @@ use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::returns::Popped;
 use crate::redis::keyspace::trial::Trial;
-use crate::redis::marks::{Mark, Ticket};
+use crate::redis::marks::{DROPPED, Mark, Ticket};
 use crate::redis::op::Op;
 use crate::redis::rights::Requester;
 use crate::redis::table::resolve;
@@ -66,9 +66,6 @@ const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
 const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
 /// The most bytes of log in which the leader looks for a deletion before it runs a return.
 const MAX_SEARCHED_BYTES: usize = 4 << 20;
-/// The logged reply to a request that the leader has dropped. The origin closes the connection instead of sending it.
-pub(super) const DROPPED: &[u8] =
-    b"-ERR not run: the connection was closed, and a request has reached the time limit\r\n";
 
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]

@@ -51,7 +51,6 @@ use std::time::Duration;
 use ::log::error;
 use siphasher::sip::SipHasher13;
 
-use super::inbox::DROPPED;
 use super::mistakes::{Mistake, makes};
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
@@ -63,7 +62,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::waiting::KeyId;
 use crate::redis::keyspace::{PREFETCHED_REQUESTS, padding_bytes};
-use crate::redis::marks::{Mark, Ticket};
+use crate::redis::marks::{DROPPED, Mark, Ticket};
 use crate::redis::op::Op;
 use crate::redis::packed::unpack_with;
 use crate::redis::{Args, Keyspace, Kind, Protocol, Reply, Spec, pack};

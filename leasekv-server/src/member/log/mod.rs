@@ -5,10 +5,10 @@
 //! | [`batch`] | the content of a log entry: the writes from one iteration of the event loop |
 //! | `observer` | lets the event loop follow which entry is being applied |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
-//! | `snapshot_room` | postpones entries that would not fit into memory beside a snapshot |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `progress` | measures how long requests have waited for a commit |
 //! | `core` | the state that all components share: the log, the keyspace, and who leads |
+//! | `snapshot_room` | postpones entries that would not fit into memory beside a snapshot |
 //! | `divergence` | detects a leader that would overwrite committed entries |
 //! | `format` | decides when the log switches to a later version |
 //! | `backlog` | estimates when the leader's messages arrived, if they have waited unread |

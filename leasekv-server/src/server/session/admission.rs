@@ -65,8 +65,6 @@ const MAX_EXPENSIVE_READS: Budget = Budget { usual: 32, least: 2 };
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
 /// its pipeline first.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The bytes of replies that may be buffered however little memory the process has left.
-const MIN_REPLY_BUDGET: usize = 8 << 20;
 
 /// A parsed request.
 #[derive(Debug)]
@@ -376,16 +374,6 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     connection.client().is_some_and(|client| admit(client, load, shared, now) == Admission::Wait)
 }
 
-/// The memory for the replies to all clients, in bytes. It is `--max-buffers`, unless the process has less left. Replies
-/// then take at most two thirds of that, and the rest remains for other clients' requests.
-pub(super) fn reply_budget(shared: &Shared) -> usize {
-    let (used, configured) = (shared.connections.buffer_usage.replies, shared.settings.max_buffer_bytes);
-    match used < MIN_REPLY_BUDGET || shared.keyspace().has_room_for(used / 2) {
-        true => configured,
-        false => configured.min(used),
-    }
-}
-
 /// Each client's fair share of the memory for replies, in bytes. It applies only once that memory is used up.
 fn share(server: &impl Facts) -> usize {
     server.max_buffer_bytes() / server.client_count().max(1)
@@ -394,7 +382,7 @@ fn share(server: &impl Facts) -> usize {
 /// Whether a client must receive some of its replies before more of its read commands may run. This is the case if the
 /// memory for replies is used up, and the client's unsent output exceeds its fair share.
 pub(crate) fn exceeds_reply_share(connection: &Connection, shared: &Shared) -> bool {
-    let is_full = shared.connections.buffer_usage.replies >= reply_budget(shared);
+    let is_full = shared.connections.buffer_usage.replies >= shared.reply_budget();
     is_full && connection.output.len() > share(shared)
 }
 

@@ -105,7 +105,7 @@ impl Facts for Shared {
 
     #[inline]
     fn max_buffer_bytes(&self) -> usize {
-        super::admission::reply_budget(self)
+        self.reply_budget()
     }
 
     #[inline]
