@@ -71,8 +71,11 @@ fn a_pop_whose_client_has_timed_out_while_its_member_was_frozen_takes_nothing_fo
 #[test]
 fn after_the_time_limit_the_waiting_scripts_of_closed_connections_are_dropped_with_their_later_requests() {
     let cluster = Cluster::with_data(1, &[STANDALONE, "--max-request-time", "1"]);
+    drop(cluster.standalone_client(0));
     for (is_standalone, command) in [(false, "EVAL"), (true, "EVAL"), (false, "EVAL_RO"), (true, "EVAL_RO")] {
-        let connect = || if is_standalone { cluster.standalone_client(0) } else { cluster.client(0) };
+        // Connecting must not wait for a reply, because the server is frozen for some of it.
+        let address = if is_standalone { cluster.standalone_address(0) } else { cluster.address(0) };
+        let connect = || Client::connect_with(address, None).expect("it listens");
         let (mut first, mut observer) = (connect(), cluster.client(0));
         observer.submit(&["DEL", "before", "behind", "alone"]);
         let script = [command, "redis.log(redis.LOG_WARNING, ARGV[1]) while true do end", "0"];
