@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::parser::ValuesRef;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::options::{GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY, option, shown, suggestion};
@@ -394,22 +393,25 @@ impl Arguments {
     pub(super) fn with(mut self, matches: &ArgMatches, own: &[OptionSpec]) -> Result<Arguments, String> {
         for option in all_options(own) {
             let name = option.name;
-            let join =
-                |values: ValuesRef<'_, String>| Vec::from_iter(values.cloned()).join(option.separator().unwrap_or(""));
-            let value = match option.value {
-                "" => matches.get_flag(name).then(|| "yes".to_owned()),
-                _ => matches.get_many(name).map(join),
+            let values = match option.value {
+                "" => Vec::from_iter(matches.get_flag(name).then(|| "yes".to_owned())),
+                _ => matches.get_many(name).into_iter().flatten().cloned().collect(),
             };
-            let Some(value) = value else { continue };
             if !own.iter().any(|other| other.name == name) {
-                self.given.insert(option, value, format!("--{name}"))?;
+                if !values.is_empty() {
+                    self.given.insert(option, values.join(option.separator().unwrap_or("")), format!("--{name}"))?;
+                }
                 continue;
             }
-            // There is an earlier value if the option stands both before and after the command of `member`.
-            match (self.own.get_mut(name), option.separator()) {
-                (Some(earlier), Some(separator)) => *earlier += &format!("{separator}{value}"),
-                (Some(_), None) if !option.value.is_empty() => return Err(given_twice(&format!("--{name}"))),
-                _ => _ = self.own.insert(name, value),
+            // The option may also have a value from before the command of `member`.
+            for value in values {
+                match (self.own.get_mut(name), option.separator()) {
+                    (None, _) => _ = self.own.insert(name, value),
+                    (Some(earlier), Some(separator)) => *earlier += &format!("{separator}{value}"),
+                    // The Docker image passes `--config`, and its users may name the same file again.
+                    (Some(earlier), None) if option.value.is_empty() || name == "config" && *earlier == value => {}
+                    (Some(_), None) => return Err(given_twice(&format!("--{name}"))),
+                }
             }
         }
         Ok(self)
@@ -503,10 +505,12 @@ fn all_options(own: &[OptionSpec]) -> impl Iterator<Item = &OptionSpec> {
 }
 
 /// Converts [`all_options`] to clap arguments. No value is dropped: lists and patterns collect all their values, and any
-/// other option with a value may be given only once. The flags in `own` may be repeated.
+/// other option with a value may be given only once. The flags in `own` may be repeated, and so may `--config` with the
+/// same file.
 pub(super) fn arguments(own: &[OptionSpec]) -> impl Iterator<Item = Arg> {
     all_options(own).enumerate().map(|(position, option)| match option.separator() {
         Some(_) => argument(option).action(ArgAction::Append),
+        None if option.name == "config" => argument(option).action(ArgAction::Append),
         None if position < own.len() && option.value.is_empty() => argument(option).overrides_with(option.name),
         None => argument(option),
     })

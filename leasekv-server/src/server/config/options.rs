@@ -116,9 +116,13 @@ impl GivenOptions {
             let origin = format!("{file}:{number}");
             let pair = line.split_once('=');
             // A line in Redis' syntax, such as `requirepass X`, may hold a password, which may contain `=`. So the message
-            // shows no part of the line but the name of an option.
+            // shows no part of the line but the name of an option. A password in Base64 ends with `=`, too.
+            let is_setting = |(name, value): &(&str, &str)| {
+                SERVER_OPTIONS.iter().any(|spec| spec.name == *name)
+                    || !name.contains(char::is_whitespace) && !value.trim_matches('=').is_empty()
+            };
             let pair = pair.map(|(name, value)| (name.trim(), value));
-            let (name, value) = pair.filter(|(name, _)| !name.contains(char::is_whitespace)).ok_or_else(|| {
+            let (name, value) = pair.filter(is_setting).ok_or_else(|| {
                 let word =
                     line.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it)).next().unwrap_or_default();
                 match SERVER_OPTIONS.iter().any(|spec| spec.name == word) {

@@ -133,7 +133,7 @@ impl fmt::Display for RefusedPeer {
             Some(id) => write!(
                 f,
                 ". Member {id} is refused, because it has lost its latest directory: put that back, or start the members that do not run. \
-                 If most directories are lost, stop this member and run `leasekv-server member recover`, or print its data with --dump"
+                 If most directories are lost, stop this member and run `leasekv-server member recover`, or print its data with --dump --data DIR"
             ),
             None => Ok(()),
         }

@@ -15,6 +15,7 @@ mod files;
 mod from_leader;
 
 use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::history::{self, Rewound};
@@ -51,7 +52,15 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
 ///
 /// As for [`dump`].
 pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
-    from_source(files::open(settings)?, settings, timeout, to)
+    let source = files::open(settings)?;
+    if let Source::Files(stored) = &source {
+        warn(&format!(
+            "this backup is read from {}. If the cluster has accepted writes since then, these keys are out of date. To \
+             copy the current keys, use --dump --at HOST:PORT,...",
+            label::directory(&absolute_data(settings), &stored.identity, stored.keys.clock())
+        ));
+    }
+    from_source(source, settings, timeout, to)
 }
 
 /// Like [`from_member`], if only a config file names the directory. The operator then wants the cluster's keys, and the
@@ -88,18 +97,17 @@ fn peers_in_options(settings: &Settings) -> Vec<String> {
     named.filter(|address| **address != own).cloned().collect()
 }
 
+fn absolute_data(settings: &Settings) -> PathBuf {
+    std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone())
+}
+
 fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     let Stored { keys, identity, index, .. } = match source {
         Source::Files(stored) => *stored,
         Source::Server => return from_leader::through_own_server(settings, timeout)?.copy(to),
         Source::History => return from_history(settings, "now", to),
     };
-    let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
-    warn(&format!(
-        "this backup is read from {}. If the cluster has accepted writes since then, these keys are out of date. To copy \
-         the current keys, use --dump --at HOST:PORT,...",
-        label::directory(&path, &identity, keys.clock())
-    ));
+    let path = absolute_data(settings);
     let label = label::text(machine::unix_time(), &identity, index, keys.clock(), Origin::Directory(&path));
     write_keys(&keys, label, settings, to)
 }
@@ -114,7 +122,7 @@ fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl 
 pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<(), String> {
     let Rewound { mut keys, identity, index } = history::rewind(settings, until)?;
     let (now, clock) = (machine::unix_time(), keys.clock());
-    let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
+    let path = absolute_data(settings);
     let origin = Origin::History { path: &path, skipped: &settings.skipped_entries, read_at: now };
     let label = label::text(Duration::from_millis(clock.unix_ms()), &identity, index, clock, origin);
     write_keys(&keys, label, settings, to)?;

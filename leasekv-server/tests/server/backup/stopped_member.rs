@@ -46,8 +46,18 @@ fn the_backup_of_a_stopped_single_server_comes_from_its_files() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.terminate(0);
     for more in [format!("members = {}\n", cluster.address(0)), String::new()] {
-        assert!(dump(&cluster, &more, "", 0).contains("with 1 key"));
+        let said = dump(&cluster, &more, "", 0);
+        assert!(said.contains("with 1 key") && !said.contains("warning"), "{said}");
     }
+}
+
+#[test]
+fn an_entry_is_skipped_in_the_files_and_not_at_the_peers() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let members = format!("members = {}\n", cluster.running_addresses());
+    cluster.terminate(0);
+    let said = dump(&cluster, &members, "--skip-entry 999", 2);
+    assert!(said.contains("the log ends with entry"), "{said}");
 }
 
 #[test]

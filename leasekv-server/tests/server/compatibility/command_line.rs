@@ -48,6 +48,8 @@ const CASES: &[(&str, i32, &str)] = &[
     // Repetitions
     ("--dump --dump --data d", 0, "first"),
     ("--dump --config none --config good.conf", 2, "--config is given twice"),
+    ("--config good.conf --dump --config good.conf", 0, "first"),
+    ("--config good.conf member list --config good.conf --at UP", 0, "0001"),
     ("--data d --members a:1,b:1 --members a:1", 2, "--members lists a:1 twice"),
     ("--dump --data d --skip-entry 998 --skip-entry=999", 2, "the log ends with entry"),
     ("--dump --data d --skip-entry x --skip-entry 1,2", 2, "\"x,1,2\""),

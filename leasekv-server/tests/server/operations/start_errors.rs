@@ -1,4 +1,4 @@
-//! Tests of the error messages for servers that cannot start.
+//! Tests of the error messages for servers that cannot start, and that no message shows a password.
 
 use std::fs;
 
@@ -67,7 +67,8 @@ fn a_refused_thread_is_an_error_with_its_cause() {
 fn no_error_shows_a_password() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("server.conf");
-    for line in ["requirepass SECRET", "requirepass SECRET=1", "masterauth = SECRET", "user a on >SECRET", "SECRET"] {
+    let of_redis = ["requirepass SECRET", "requirepass SECRET=1", "masterauth = SECRET", "user a on >SECRET"];
+    for line in of_redis.into_iter().chain(["SECRET", "SECRET=", "SECRET=="]) {
         fs::write(&file, line).expect("a file");
         let (said, status) = run(&["--config", file.to_str().expect("a plain name")]);
         assert!(status == Some(2) && said.contains("server.conf:1: ") && !said.contains("SECRET"), "{said}");
@@ -76,4 +77,17 @@ fn no_error_shows_a_password() {
         let (said, status) = run(&words);
         assert!(status == Some(2) && said.contains("@host") && !said.contains("SECRET"), "{said}");
     }
+}
+
+#[test]
+fn the_slow_log_shows_no_password_of_a_quoted_login() {
+    let cluster = Cluster::with_data(1, &[]);
+    let mut client = cluster.client(0);
+    client.submit(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+    client.submit(&["ACL", "DRYRUN", "default", "AUTH", "SECRET"]);
+    client.submit(&["COMMAND", "GETKEYS", "AUTH", "SECRET"]);
+    let entries = client.submit(&["SLOWLOG", "GET", "100"]).into_list().into_iter();
+    let words = entries.flat_map(|entry| entry.into_list().swap_remove(3).into_list());
+    let words = Vec::from_iter(words.map(|word| word.text())).join(" ");
+    assert!(words.contains("DRYRUN default AUTH (redacted)") && !words.contains("SECRET"), "{words}");
 }

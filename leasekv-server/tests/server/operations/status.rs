@@ -207,8 +207,9 @@ fn each_side_of_a_split_brain_has_its_own_members_and_keys() {
 
 #[test]
 fn a_learner_without_the_users_of_its_cluster_gets_a_note() {
+    const USERS: &str = "user default off\nuser status on >secret +leasekv.member +info\n";
     let directory = tempfile::tempdir().expect("a directory");
-    let [password, users] = [("password", "secret"), ("users", "user default off\n")].map(|(name, text)| {
+    let [password, users] = [("password", "secret"), ("users", USERS)].map(|(name, text)| {
         std::fs::write(directory.path().join(name), text).expect("a file");
         format!("--{name}-file={}", directory.path().join(name).display())
     });
@@ -219,6 +220,10 @@ fn a_learner_without_the_users_of_its_cluster_gets_a_note() {
     cluster.await_log(learner, "] ready: ");
     let notes = |cluster: &Cluster| crate::security::tls::notes_of_status(cluster, &password).concat();
     assert!(notes(&cluster).contains("has no --users-file"), "{}", notes(&cluster));
+    let mut as_user = crate::child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    as_user.args(["status", "--user", "status", &password, "--at", &cluster.address(0).to_string()]);
+    let said = crate::operator::run_with_status(&mut as_user, 1);
+    assert!(said.contains(&format!("note: the member at {} refuses a login", cluster.address(learner))), "{said}");
 
     cluster.terminate(learner);
     cluster.restart_with(learner, &[&users]);

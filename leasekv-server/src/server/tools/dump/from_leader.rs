@@ -52,7 +52,7 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
     let unreachable = |error: RequestError| {
         format!(
             "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Unless it is starting, give the \
-             same --listen and TLS files that it was started with. Or stop it, so that --dump can read its files"
+             same --listen and TLS files that it was started with. Or stop it, and read its files with --dump --data DIR"
         )
     };
     loop {
@@ -65,7 +65,7 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
             Err(error) => return Err(unreachable(error)),
             Ok(Err(RequestError::Reply(error))) if ErrorReply::parse(&error) == ErrorReply::UnknownCommand => {
                 return Err(format!(
-                    "the server at {listen} runs another release, which cannot send its keys. Stop it, so that --dump can read its files"
+                    "the server at {listen} runs another release, which cannot send its keys. Stop it, and read its files with --dump --data DIR"
                 ));
             }
             Ok(Err(error)) => {

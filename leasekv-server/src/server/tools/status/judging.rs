@@ -87,7 +87,11 @@ fn judge_cluster(answers: &Answers) -> Report {
         .values()
         .flatten()
         .flat_map(|it| [reload_note(it), issuer_note(it), algorithm_note(it), certificate_note(it)]);
-    let notes: BTreeSet<String> = risks.chain(file_notes.flatten()).chain(login_notes(answers)).collect();
+    let notes: BTreeSet<String> = risks
+        .chain(file_notes.flatten())
+        .chain(login_notes(answers))
+        .chain(refused_login_notes(answers, &rows))
+        .collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
 }
 
@@ -105,6 +109,19 @@ fn login_notes(answers: &Answers) -> impl Iterator<Item = String> {
                  the same file"
             ))
         })
+    })
+}
+
+/// Returns a note for each member that has refused this command's login in a cluster with users. With `--user`, that is
+/// all that a member without the users file shows.
+fn refused_login_notes(answers: &Answers, rows: &[Row]) -> impl Iterator<Item = String> {
+    let other =
+        answers.values().flatten().find(|it| it.number("has_users") == Some(1)).and_then(|it| it.field("member"));
+    rows.iter().filter(|row| row.problem.as_ref().is_some_and(|it| it.contains("WRONGPASS"))).filter_map(move |row| {
+        Some(format!(
+            "the member at {} refuses a login that member {} accepts. Give all members the same --users-file and password",
+            row.address, other?
+        ))
     })
 }
 
