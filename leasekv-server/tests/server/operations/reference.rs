@@ -140,8 +140,6 @@ const LIMITS: &[[&str; 4]] = &[
     ["commands", "relatives | #", "redis/keyspace/commands/tables", "MAX_REPEATED"],
     ["commands", "subscribed name | #", "server/session/commands/channels", "MAX_NAME_BYTES"],
     ["commands", "unread messages | #", "server/session/commands/channels", "MAX_UNREAD_BYTES"],
-    ["../../CHANGELOG", "stopped after # steps", "redis/script/legacy/budget", "MAX_STEPS"],
-    ["../../CHANGELOG", "for instructions, up to #", "redis/script/legacy/budget", "MAX_CREDIT"],
     ["commands", "can have # levels of tables", "redis/script/engine/values", "MAX_DEPTH"],
     ["commands", "JSON and MessagePack #.", "redis/script/msgpack", "MAX_UNPACKED_DEPTH"],
     ["commands", "up to # functions", "redis/script/functions", "MAX_FUNCTIONS"],
