@@ -34,7 +34,6 @@
 //! | `steering` | handles an operator's commands |
 //! | `driving` | exchanges network messages and disk writes with the driver |
 //! | `turn` | the phases of a *turn*, which is one iteration of the event loop. **Begin here** |
-//! | `released` | deprecated items, kept for compatibility with earlier releases |
 
 mod answering;
 mod clients;
@@ -47,7 +46,6 @@ mod message;
 pub mod options;
 pub mod peers;
 mod proposing;
-mod released;
 mod serving;
 mod state;
 mod steering;
@@ -65,7 +63,5 @@ pub(crate) use cluster::PACES_ONLY_IDLE_DISKS;
 pub use cluster::goal;
 pub use options::Options;
 pub use peers::Peers;
-#[allow(deprecated)]
-pub use released::Answer;
 pub use state::{Member, Recovered, initial_members};
 pub use view::MemberStats;

@@ -28,7 +28,6 @@
 //! | `number`, [`glob`] | parses numbers and patterns |
 //! | `rng` | random numbers for reads and scripts |
 //! | `decimal` | adds decimal numbers |
-//! | `released` | what remains only because it was released |
 
 pub mod about;
 pub mod channels;
@@ -44,7 +43,6 @@ pub(crate) mod number;
 pub(crate) mod op;
 pub mod packed;
 pub mod parse;
-mod released;
 pub mod reply;
 pub mod request_limits;
 pub(crate) mod rights;
@@ -68,7 +66,7 @@ pub use reply::{Protocol, Reply};
 pub use request_limits::{DiskRoom, RequestLimits, Stopwatch};
 pub use slot::slot;
 pub(crate) use specs::Group;
-pub use table::{Command, Kind, Spec, find, find_write, look_up};
+pub use table::{Kind, Spec, find, find_write, look_up};
 pub(crate) use version::LogVersion;
 
 /// The Redis version that the commands follow. It is reported to clients, and some of them check it. A cluster that has

@@ -17,8 +17,6 @@ use super::specs::{
 use super::transaction::commands;
 use super::version::LogVersion;
 
-pub use super::released::Command;
-
 /// A SETBIT or BITFIELD that writes beyond this many bytes is [expensive](Spec::is_costly).
 pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
 /// A PFADD with more words than this is expensive.
@@ -51,8 +49,6 @@ pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
     pub name: &'static str,
     pub(crate) op: Op,
-    /// The command as an enum variant, if it has one; otherwise `Plain`. The server does not decide by it.
-    pub command: Command,
     /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
     pub(super) handler: Handler,

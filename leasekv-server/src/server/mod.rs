@@ -15,16 +15,11 @@
 //! | [`session`] | a client's session: its connection, its requests and their commands |
 //! | [`tools`] | the operator's tools: `--dump`, `--join`, `member` and `import` |
 //! | [`event_loop`] | the loop that drives all of these |
-//! | `released_paths` | re-exports that keep the public paths of earlier releases working |
 
 pub mod backup;
 pub mod config;
 pub mod event_loop;
 pub mod process;
-mod released_paths;
 pub mod session;
 pub mod storage;
 pub mod tools;
-
-#[doc(hidden)]
-pub use released_paths::*;

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use leasekv_server::redis::database::with_prefix;
 use leasekv_server::redis::keyspace::clock::OUTCOME_VERSION;
 use leasekv_server::redis::transaction::{EXEC_READS, EXEC_WRITES};
-use leasekv_server::redis::{Command, Keyspace, Kind, Protocol, Reply, answer_command, look_up, pack};
+use leasekv_server::redis::{Keyspace, Kind, Protocol, Reply, answer_command, look_up, pack};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -323,27 +323,27 @@ fn same_but_for_time_and_order(command: &[Vec<u8>], ours: &[u8], theirs: &[u8], 
     let (Some(spec), Ok(Some((ours, _))), Ok(Some((theirs, _)))) = (spec(command), decode(ours), decode(theirs)) else {
         return false;
     };
-    match (spec.command, ours, theirs) {
+    match (spec.name, ours, theirs) {
         // Our clock stands still during the test while Redis' clock runs, so Redis' TTL may be up to `elapsed_ms`
         // lower.
-        (Command::Pttl, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
+        ("pttl", OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
             ours > 0 && (0..=elapsed_ms as i64).contains(&(ours - theirs))
         }
-        (Command::Ttl, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
+        ("ttl", OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
             ours > 0 && (0..=elapsed_ms as i64 / 1000 + 1).contains(&(ours - theirs))
         }
-        (Command::Pexpiretime, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
+        ("pexpiretime", OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
             ours > 0 && (0..=elapsed_ms as i64).contains(&(theirs - ours))
         }
-        (Command::Expiretime, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
+        ("expiretime", OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
             ours > 0 && (0..=elapsed_ms as i64 / 1000 + 1).contains(&(theirs - ours))
         }
-        (Command::Randomkey, OwnedFrame::BulkString(_), OwnedFrame::BulkString(_)) => true,
-        (Command::Dbsize, OwnedFrame::Integer(_), OwnedFrame::Integer(_)) => true,
-        (Command::Keys, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => sorted(ours) == sorted(theirs),
+        ("randomkey", OwnedFrame::BulkString(_), OwnedFrame::BulkString(_)) => true,
+        ("dbsize", OwnedFrame::Integer(_), OwnedFrame::Integer(_)) => true,
+        ("keys", OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => sorted(ours) == sorted(theirs),
         // Our SCAN cursors differ from Redis' cursors. So replies can be compared only for cursor 0.
-        (Command::Scan, ..) if command[1] != b"0" => true,
-        (Command::Scan, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => scan_parts(ours) == scan_parts(theirs),
+        ("scan", ..) if command[1] != b"0" => true,
+        ("scan", OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => scan_parts(ours) == scan_parts(theirs),
         _ => false,
     }
 }

@@ -3,7 +3,7 @@
 //! The input consists of `ECHO` and unknown commands. Redis quotes their arguments in its replies, so the replies show
 //! how Redis has parsed the input.
 
-use leasekv_server::redis::{Command, Limits, Parser, Protocol, Reply, look_up};
+use leasekv_server::redis::{Limits, Parser, Protocol, Reply, look_up};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -67,7 +67,7 @@ fn answers(stream: &[u8], rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
             match parser.next(&stream[..received], &mut at, &Limits::default()) {
                 Ok(Some(args)) => match look_up(&args) {
                     Ok(spec) => {
-                        assert_eq!(spec.command, Command::Echo, "no other one is there");
+                        assert_eq!(spec.name, "echo", "no other one is there");
                         reply.bulk(args[1]);
                     }
                     Err(error) => reply.error(&error),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leasekv_server::redis::{Command, Kind, look_up};
+use leasekv_server::redis::{Kind, look_up};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -112,15 +112,8 @@ fn key_command(rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
             |spec| {
                 spec.kind != Kind::Connection
                     && !matches!(
-                        spec.command,
-                        Command::Ttl
-                            | Command::Pttl
-                            | Command::Expiretime
-                            | Command::Pexpiretime
-                            | Command::Randomkey
-                            | Command::Dbsize
-                            | Command::Keys
-                            | Command::Scan
+                        spec.name,
+                        "ttl" | "pttl" | "expiretime" | "pexpiretime" | "randomkey" | "dbsize" | "keys" | "scan"
                     )
             },
         );

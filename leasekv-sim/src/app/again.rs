@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use super::jobs::{News, RunSettings, run_all_looking};
+use super::jobs::{News, RunSettings, run_all};
 use super::plan::Task;
 use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
@@ -61,21 +61,7 @@ pub fn rerun_commands(sweeps: &[Sweep]) -> String {
 }
 
 /// Checks that failed runs are reproducible, by repeating them with the same seeds. Returns one line of text for each
-/// run whose trace has changed.
-///
-/// # Errors
-///
-/// A one-line message, if the simulator cannot execute a run.
-#[deprecated = "run `leasekv-sim` instead"]
-pub fn check_reproducible(
-    failed: Vec<FailedRun>,
-    settings: RunSettings<'_>,
-    context: &mut RunContext<'_>,
-) -> Result<String, String> {
-    repeat(failed, settings, Look::Places, context)
-}
-
-/// Like [`check_reproducible`]. With [`Look::Variables`], the text also explains each failure.
+/// run whose trace has changed. With [`Look::Variables`], the text also explains each failure.
 pub(super) fn repeat(
     failed: Vec<FailedRun>,
     settings: RunSettings<'_>,
@@ -88,7 +74,7 @@ pub(super) fn repeat(
     let before: HashMap<_, u64> = failed.iter().map(|run| (key(&run.task), run.digest)).collect();
     let tasks = failed.into_iter().map(|run| run.task).collect();
     let mut text = String::new();
-    run_all_looking(tasks, settings, look, context, |_, news| {
+    run_all(tasks, settings, look, context, |_, news| {
         let News::Finished(finished, causes) = news else { return };
         let (config, seed) = key(&finished.task);
         let now = finished.trace.as_ref().map(digest);

@@ -82,28 +82,9 @@ pub(super) enum News {
     Finished(Box<FinishedRun>, Vec<Diagnosis>),
 }
 
-/// Runs all tasks, and passes their results to `on_result` in task order. Stops early if a signal arrives or stdout is
-/// closed. Interrupted runs are reported as incomplete.
-///
-/// # Errors
-///
-/// A one-line message, if a run cannot be executed.
-#[deprecated = "run `leasekv-sim` instead"]
-pub fn run_all(
-    tasks: Vec<Task>,
-    settings: RunSettings<'_>,
-    context: &mut RunContext<'_>,
-    mut on_result: impl FnMut(&mut Terminal, FinishedRun),
-) -> Result<(), String> {
-    run_all_looking(tasks, settings, Look::Places, context, |terminal, news| {
-        if let News::Finished(run, _) = news {
-            on_result(terminal, *run);
-        }
-    })
-}
-
-/// Like [`run_all`]. `look` applies to Python replicas in virtual time.
-pub(super) fn run_all_looking(
+/// Runs all tasks, and passes their results to `on_news` in task order. Stops early if a signal arrives or stdout is
+/// closed. Interrupted runs are reported as incomplete. `look` applies to Python replicas in virtual time.
+pub(super) fn run_all(
     tasks: Vec<Task>,
     settings: RunSettings<'_>,
     look: Look,

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::again;
 use super::batch_outputs::Summary;
-use super::jobs::{FinishedRun, News, RunSettings, run_all_looking};
+use super::jobs::{FinishedRun, News, RunSettings, run_all};
 use super::narrator;
 use super::output_files::{IncrementalFile, Written};
 use super::plan::{Plan, ReplicaMode, Task};
@@ -157,7 +157,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     }
     collector.print_next_heading(context.terminal);
     let is_debugged = matches!(look, Look::Break(_));
-    run_all_looking(plan.tasks, settings, look, context, |terminal, news| match news {
+    run_all(plan.tasks, settings, look, context, |terminal, news| match news {
         News::Failed(run, description) => collector.show_verdict((&run.0, &run.1), description, Told::Facts, terminal),
         News::Finished(run, _) if is_debugged && run.was_interrupted() => {
             terminal.text("The run was ended in the debugger, without a verdict.\n".to_owned());

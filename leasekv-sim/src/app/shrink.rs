@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::jobs::{FinishedRun, News, RunSettings, run_all_looking};
+use super::jobs::{FinishedRun, News, RunSettings, run_all};
 use super::plan::{Plan, ReplicaMode, Task};
 use super::runner::{self, BatchStatus, Outcome};
 use crate::config::Config;
@@ -242,7 +242,7 @@ impl Search<'_, '_> {
             directories: None,
         };
         let mut finished = None;
-        run_all_looking(vec![task], settings, look, self.context, |_, news| {
+        run_all(vec![task], settings, look, self.context, |_, news| {
             if let News::Finished(run, causes) = news {
                 finished = Some((*run, causes));
             }

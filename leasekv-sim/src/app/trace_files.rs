@@ -58,16 +58,6 @@ fn write_page(
 
 /// Creates the HTML page for a trace file, and returns the page's path. `term_key` names the JSON field that holds the
 /// Raft term in the replicas' messages.
-///
-/// # Errors
-///
-/// An error message in one line, if one of the files cannot be read or written.
-#[deprecated = "run `leasekv-sim` instead"]
-pub fn trace_to_page(from: &Path, to: &Path, term_key: &str) -> Result<Option<PathBuf>, String> {
-    draw(from, OutputFile::check_writable(to)?, term_key)
-}
-
-/// Like [`trace_to_page`], for a file that has been checked.
 pub(super) fn draw(from: &Path, to: OutputFile, term_key: &str) -> Result<Option<PathBuf>, String> {
     let trace = file::read(input::open(from)?);
     let trace = trace.map_err(|error| format!("{}: {error}", input::name(from)))?;

@@ -66,12 +66,6 @@ const RUN_SCRIPTS: [&str; 16] = [
 ];
 const SWEEP_SCRIPTS: [&str; 2] = [include_str!("assets/theme.js"), include_str!("assets/sweep.js")];
 
-/// Creates the HTML page for one run. Each message's Raft term is read from the JSON field `term_key`, if present.
-#[deprecated = "run `leasekv-sim` instead"]
-pub fn of_run(trace: &Trace, term_key: &str) -> String {
-    with_code(trace, term_key, None)
-}
-
 /// Creates the HTML page for one run, with the source and the variables of a Python program, if given.
 pub(crate) fn with_code(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -> String {
     let name = trace.start.config["name"].as_str().unwrap_or("a run");

@@ -24,7 +24,7 @@ use super::storm;
 use super::turn::Turn;
 use crate::config::{Config, PlannedEvent};
 use crate::fault::{FaultKind, KillMode, Sides, Who};
-use crate::protocol::message::{Answer, AnswerKind, Body, ClientRequest, Envelope, Mid, Op};
+use crate::protocol::message::{Answer, AnswerKind, Body, Envelope, Mid, Op};
 use crate::protocol::roster::Roster;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, Journal, MessageNumber};
@@ -57,8 +57,6 @@ struct StormWatch {
     /// Since when requests have been open without `progress`, and the number of retries from which those of the stall
     /// are counted.
     stalled_since: (Duration, usize),
-    /// When the last slowed retry is sent.
-    paced_until: Duration,
 }
 
 /// The state of a simulated run.
@@ -141,17 +139,6 @@ impl<P: Clone> Simulation<P> {
     /// time, each retry of an external replica costs real time.
     pub fn end_hopeless_storms(&mut self) {
         self.storm_watch = Some(StormWatch::default());
-    }
-
-    /// Returns how long to hold back `request`. A storm that may still end cannot be cut off, so it is slowed down.
-    #[deprecated = "the Python driver paces retries by the replicas' time-outs"]
-    pub fn pace(&mut self, request: &ClientRequest) -> Duration {
-        let is_storm = self.is_in_storm(request.mid);
-        let Some(watch) = self.storm_watch.as_mut().filter(|_| is_storm) else {
-            return Duration::ZERO;
-        };
-        watch.paced_until = watch.paced_until.max(self.output.now) + storm::QUICK_PACE;
-        watch.paced_until.saturating_sub(self.output.now)
     }
 
     /// Whether the request of the attempt `mid` belongs to a storm of retries.

@@ -19,7 +19,7 @@ pub(super) const REFUSALS: u32 = 20;
 /// A long run without a storm may have this many retries for each request.
 const USUAL_RETRIES: u64 = 5;
 /// The interval between retries that are released without regard to time-outs.
-pub(super) const QUICK_PACE: Duration = Duration::from_micros(250);
+const QUICK_PACE: Duration = Duration::from_micros(250);
 /// The longest interval between a replica's retries. Some replicas check their timers only after a message.
 const SLOW_PACE: Duration = Duration::from_millis(25);
 /// A retry is released this long before a time-out, which exceeds the time that it travels.

@@ -197,13 +197,6 @@ impl<C: Storable> Disk<C> {
         self.waiting.push(DiskOp::Metadata(values));
     }
 
-    /// Like [`queue_metadata`](Self::queue_metadata), and starts a sync.
-    #[deprecated = "a write that follows waits for another sync; use `queue_metadata`"]
-    pub fn store_metadata(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
-        self.queue_metadata(values);
-        self.start_sync(now, rng);
-    }
-
     fn start_sync(&mut self, now: Duration, rng: &mut impl Rng) {
         if self.in_flight.is_some() || self.waiting.is_empty() || self.directory.is_none() {
             return;

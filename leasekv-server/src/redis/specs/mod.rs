@@ -14,7 +14,7 @@ use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::{MomentaryHandler, ReadHandler, WriteHandler};
 use super::op::Op::{self, *};
 use super::table::Kind::{Connection, Read, Write};
-use super::table::{Command, Handler, Kind, Spec};
+use super::table::{Handler, Kind, Spec};
 
 /// The [number](Spec::number) of a command that is not in the table.
 pub(super) const UNCOUNTED: u16 = u16::MAX;
@@ -51,7 +51,6 @@ const fn write(function: WriteHandler) -> Spec {
 const EXEC: Spec = Spec {
     name: "exec",
     op: Exec,
-    command: Command::Plain,
     kind: Connection,
     handler: Handler::Special,
     number: UNCOUNTED,
@@ -74,7 +73,6 @@ const EXEC: Spec = Spec {
 const WATCH: Spec = Spec {
     name: "watch",
     op: Watch,
-    command: Command::Plain,
     kind: Connection,
     handler: Handler::Special,
     number: UNCOUNTED,

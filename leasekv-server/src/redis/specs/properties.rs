@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::redis::op::Op;
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::Spec;
 
 /// Redis' categories of commands. Members send each other positions in this list, so new ones go at its end.
 #[rustfmt::skip]
@@ -139,7 +139,7 @@ pub(super) const fn derived(spec: Spec) -> Spec {
     if matches!(spec.op, Op::Wait | Op::Waitaof) {
         properties.categories |= category_bits("blocking");
     }
-    Spec { properties, command: Command::of(spec.op), ..spec }
+    Spec { properties, ..spec }
 }
 
 const fn key_access(key_flags: &str) -> [Access; 2] {

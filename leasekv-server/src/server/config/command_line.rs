@@ -308,6 +308,12 @@ fn with_command_first(arguments: &[String]) -> Vec<String> {
     arguments
 }
 
+#[cfg(test)]
+pub(super) fn given(arguments: impl Iterator<Item = String>) -> Result<GivenOptions, String> {
+    let matches = matches(server(Scope::Accepted), &Vec::from_iter(arguments))?;
+    Ok(Arguments::default().with(&matches, COMMAND_LINE_OPTIONS)?.given)
+}
+
 /// Parses the arguments after `cluster`.
 ///
 /// # Errors

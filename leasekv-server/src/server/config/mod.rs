@@ -6,7 +6,6 @@
 //! | [`options`] | the options, and the format of the config file |
 //! | [`command_line`] | the command line, `--help` and `--version` |
 //! | [`manuals`] | the man page and the shell completions |
-//! | `released` | functions of earlier releases that the program no longer calls |
 //! | `values` | parses addresses, sizes and times |
 //! | `files` | in-memory copies of files, for reloads |
 //! | `password` | passwords and their files |
@@ -27,7 +26,6 @@ pub mod manuals;
 pub mod options;
 pub(crate) mod password;
 mod reading;
-mod released;
 pub mod safeguards;
 mod security;
 pub mod settings;

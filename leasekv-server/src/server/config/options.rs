@@ -8,10 +8,6 @@ use std::collections::BTreeMap;
 use super::values::{read_bytes, read_duration};
 use leasekv::text;
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "released under these paths")]
-pub use super::released::{help, split_operands};
-
 /// The definition of an option: its name and its texts for `--help`.
 #[derive(Clone, Copy, Debug)]
 pub struct OptionSpec {
@@ -261,11 +257,7 @@ mod tests {
     use super::*;
 
     fn given(arguments: &[&str]) -> Result<GivenOptions, String> {
-        let mut given = GivenOptions::default();
-        let arguments = arguments.iter().map(|&argument| argument.to_owned());
-        #[expect(deprecated, reason = "it is tested here")]
-        given.parse_arguments(arguments, &[])?;
-        Ok(given)
+        crate::server::config::command_line::given(arguments.iter().map(|&argument| argument.to_owned()))
     }
 
     fn text(value: &str) -> Option<String> {

@@ -118,9 +118,7 @@ mod tests {
     use leasekv::id::Id;
 
     fn read(line: &str, password: Option<&str>) -> Result<Settings, String> {
-        let mut given = GivenOptions::default();
-        #[expect(deprecated, reason = "it is tested here")]
-        given.parse_arguments(line.split_whitespace().map(str::to_owned), &[])?;
+        let given = crate::server::config::command_line::given(line.split_whitespace().map(str::to_owned))?;
         Settings::read(given, |_| password.map(OsString::from), Purpose::Serve)
     }
 

@@ -41,7 +41,6 @@
 //! | `waiting` | a minimal loop for a server with an empty directory, until it has bootstrapped or joined a cluster |
 //! | `new_store` | refuses to create a store where the path, the directory or the passwords show a mistake |
 //! | `running` | starts the server, runs its turns, and cleans up |
-//! | `released` | older public API, kept for compatibility |
 
 mod clients;
 mod closing;
@@ -55,7 +54,6 @@ mod members;
 mod new_store;
 mod output;
 mod ports;
-mod released;
 mod reloading;
 mod resuming;
 mod running;
@@ -65,8 +63,6 @@ mod tokens;
 mod turn;
 mod waiting;
 
-#[expect(deprecated, reason = "released under these paths")]
-pub use released::{Problem, serve, serve_with};
 pub use running::run_server;
 #[cfg(test)]
 pub(crate) use {

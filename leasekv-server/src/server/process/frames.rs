@@ -30,8 +30,6 @@
 //! Early builds of release 0.1.0 have no handshake. They ignore the `Handshake` and do not support `StatusUpdate`. In
 //! step 2, they use only plain text, and an empty frame means "accepted".
 
-mod released;
-
 use serde::{Deserialize, Serialize};
 
 use super::checksums::{self, DAMAGED};
@@ -40,9 +38,6 @@ use crate::member::{Batch, forwarding};
 use crate::server::config::settings::read_address;
 use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;
-
-#[expect(deprecated, reason = "released under these paths")]
-pub use released::{next_frame, read_response, write_status};
 
 /// The first bytes of a connection from another member.
 pub const MAGIC: [u8; 8] = *b"\0leasekv";
@@ -411,7 +406,6 @@ fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String
     read.map_err(|error| format!("{} bytes that cannot be decoded: {error}", bytes.len()))
 }
 
-#[expect(deprecated, reason = "they are tested here")]
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -422,6 +416,14 @@ mod tests {
     use leasekv::consensus::{Entry, Incarnation, Index, LogId, Payload, Term, Time};
 
     const HELLO: Hello<'static> = Hello { cluster: u128::MAX - 5, from: Id(1), to: Id(0xABC), password: "secret" };
+
+    fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
+        Ok(next_with_supplement(bytes, at, false)?.map(|(frame, _)| frame))
+    }
+
+    fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
+        read_response_with_time(frame).map(|(answer, _)| answer)
+    }
 
     fn message() -> Message<Batch> {
         let batch = Batch { at_ms: 1_700_000_000_000, requests: (0..=255).collect() };
@@ -470,7 +472,7 @@ mod tests {
         let mut bytes = Vec::new();
         write_opening(&HELLO, &introduction(), &mut bytes);
         write_message(&message(), &mut bytes);
-        write_status(&notice, &mut bytes);
+        write_status_with(&notice, DiskState::Works, &mut bytes);
         let question = forwarding::Message::Question { serial: u64::MAX };
         write_forwarded(&question, &mut bytes);
         assert_eq!(version(&bytes), Ok(Some(VERSION)));

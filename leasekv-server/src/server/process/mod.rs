@@ -34,7 +34,6 @@
 //! | [`links`] | the connections that this member opens to the others |
 //! | [`keep_alive`] | sends heartbeats while a long command blocks the event loop |
 //! | `messages` | passes messages between the node and its connections |
-//! | `released` | deprecated methods, kept for compatibility |
 
 mod algorithms;
 pub(super) mod bootstrap_risk;
@@ -57,7 +56,6 @@ mod mistakes;
 pub mod node;
 pub mod problem;
 mod readiness;
-mod released;
 pub mod service;
 pub mod signals;
 pub mod stream;

@@ -4,17 +4,12 @@
 //! runs under systemd (`NOTIFY_SOCKET` is set) and the cause may be transient, it exits with `EX_TEMPFAIL` instead, and
 //! is restarted.
 
-mod released;
-
 use std::sync::Once;
 
 use log::warn;
 use sd_notify::NotifyState;
 
 use crate::server::config::fatal::{Cause, Fatal};
-
-#[expect(deprecated, reason = "released under these paths")]
-pub use released::{status_of_options, status_of_start};
 
 /// The exit status after which systemd does not restart the server.
 const UNUSABLE: u8 = 2;

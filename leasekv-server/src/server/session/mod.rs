@@ -20,7 +20,6 @@
 //! | `admission` | decides whether a request runs, is held (must wait) or is refused |
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
-//! | `released` | deprecated methods that earlier releases made public |
 //!
 //! The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 
@@ -36,7 +35,6 @@ pub mod http;
 mod look_ahead;
 pub mod metrics;
 mod monitors;
-mod released;
 pub mod serving;
 mod shared;
 pub(crate) mod slots;

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use leasekv_server::launcher::plan::Plan;
-use leasekv_server::server::config::options::{self, GivenOptions, SERVER_OPTIONS, SKIP_ENTRY};
+use leasekv_server::server::config::options::SERVER_OPTIONS;
 
 use crate::child;
 use crate::cluster::Cluster;
@@ -202,18 +202,6 @@ fn words(line: &str) -> Vec<String> {
 fn a_cluster_takes_its_options_in_any_form() {
     let plan = Plan::read(words("--replicas=2 --keep --b")).expect("a plan");
     assert_eq!((plan.addresses.len(), plan.directory.as_path(), plan.is_kept), (2, Path::new("--b"), true));
-}
-
-#[test]
-#[expect(deprecated, reason = "they are tested here")]
-fn the_functions_of_earlier_releases_still_parse() {
-    let arguments = words("--skip-entry 1 recover --id 2 --skip-entry=3");
-    let (operands, rest) = options::split_operands(&arguments, &[SKIP_ENTRY]);
-    assert_eq!(operands, ["recover"]);
-    let mut given = GivenOptions::default();
-    assert_eq!(given.parse_arguments(rest.into_iter(), &[SKIP_ENTRY]).expect("valid")["skip-entry"], "1,3");
-    assert_eq!(given.take("id", "", |value| value.parse().ok()), Ok(Some(2)));
-    assert!(options::help(&[SKIP_ENTRY]).contains("--skip-entry"));
 }
 
 #[test]

@@ -20,7 +20,6 @@ const SAFEGUARDS: &str = "keep-history = 1h\nmax-history = 1gb\nreads = quorum\n
 
 #[test]
 #[ignore = "run by another test, as another process"]
-#[expect(deprecated, reason = "they are tested here")]
 fn program() -> Result<(), Box<dyn std::error::Error>> {
     let Ok(program) = env::var(PROGRAM_VARIABLE) else {
         return Ok(());
@@ -31,11 +30,7 @@ fn program() -> Result<(), Box<dyn std::error::Error>> {
     let _log = (program != "serve_without_logger").then(logging::start);
     let mut given = GivenOptions::default();
     given.parse_file("server.conf", &fs::read("server.conf")?)?;
-    if program == "serve_with" {
-        let safeguards = Safeguards::take(&mut given)?;
-        return Ok(event_loop::serve_with(Settings::read(given, |_| None, Purpose::Serve)?, safeguards)?);
-    }
-    Ok(event_loop::serve(Settings::read(given, |_| None, Purpose::Serve)?)?)
+    Ok(event_loop::run_server(Settings::read(given, |_| None, Purpose::Serve)?, Safeguards::default(), None)?)
 }
 
 /// Starts [`program`] in place of the server's own, with [`SAFEGUARDS`] in its config file.
@@ -58,21 +53,19 @@ fn start(program: &str) -> Cluster {
 }
 
 #[test]
-fn the_example_and_serve_with_obey_the_config_file_and_keep_their_keys() {
-    for program in ["example", "serve_with"] {
-        let mut cluster = start(program);
-        assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
-        let reply = cluster.submit_with_retries(&["FLUSHALL"]);
-        assert!(matches!(reply, Value::Error(_)), "{program}: {reply:?}");
-        assert!(cluster.terminate(0).success());
-        cluster.restart(0);
-        assert_eq!(cluster.submit_with_retries(&["GET", "a"]), Value::bulk("1"));
-        assert!(!cluster.log(0).contains("is ignored"));
-    }
+fn the_example_obeys_the_config_file_and_keeps_its_keys() {
+    let mut cluster = start("example");
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+    let reply = cluster.submit_with_retries(&["FLUSHALL"]);
+    assert!(matches!(reply, Value::Error(_)), "{reply:?}");
+    assert!(cluster.terminate(0).success());
+    cluster.restart(0);
+    assert_eq!(cluster.submit_with_retries(&["GET", "a"]), Value::bulk("1"));
+    assert!(!cluster.log(0).contains("is ignored"));
 }
 
 #[test]
-fn serve_runs_after_a_warning_of_each_dropped_option() {
+fn a_program_that_takes_no_safeguards_runs_after_a_warning_of_each_dropped_option() {
     for program in ["serve", "serve_without_logger"] {
         let mut cluster = start(program);
         assert_eq!(cluster.submit_with_retries(&["FLUSHALL"]), Value::ok());

@@ -5,9 +5,6 @@
 
 use crate::redis::LogVersion;
 
-#[expect(deprecated, reason = "released under this path")]
-pub use crate::redis::released::MEMBERSHIP_VERSION;
-
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
 pub const FIRST_VERSION: u32 = LogVersion::FIRST.number();

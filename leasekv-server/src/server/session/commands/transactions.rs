@@ -21,7 +21,7 @@ use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
 use crate::redis::op::Op;
 use crate::redis::transaction::{EXEC_WRITES, WATCH_WRITE};
-use crate::redis::{Command, Error, Kind, Protocol, Spec, pack};
+use crate::redis::{Error, Kind, Protocol, Spec, pack};
 use crate::server::process::system;
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
@@ -39,11 +39,6 @@ const MAX_WATCHED_KEYS: usize = 32_768;
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-
-/// Whether a command is run immediately, even between `MULTI` and `EXEC`.
-pub fn is_never_queued(command: Command) -> bool {
-    runs_at_once(command.op())
-}
 
 fn runs_at_once(op: Op) -> bool {
     matches!(op, Op::Multi | Op::Exec | Op::Discard | Op::Watch | Op::Quit | Op::Reset)

@@ -52,7 +52,6 @@
 //! | `operator` | receives the operator's request to finish |
 //! | `following` | `--follow`: passes, rounds and the finish |
 //! | `restoring` | checks and restores a backup |
-//! | `released` | deprecated public items, kept for compatibility |
 
 mod activity;
 mod comparing;
@@ -74,7 +73,6 @@ mod ownership;
 mod pace;
 mod plain;
 mod reading;
-mod released;
 mod report;
 mod restoring;
 mod selection;
@@ -99,8 +97,6 @@ use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
 use origin::Origin;
-#[allow(deprecated)]
-pub use released::from_file;
 use report::Report;
 pub use restoring::BackupFile;
 use restoring::restore;

@@ -98,22 +98,6 @@ fn a_request_storm_ends_the_run_early() {
 }
 
 #[test]
-#[expect(deprecated)]
-fn a_storm_is_slowed_down_but_other_requests_are_not() {
-    let mut stage = stage(json!({})).ready();
-    stage.simulation.end_hopeless_storms();
-    let (mut to, mut request) = requests(&stage.advance_to(1.0)).remove(0);
-    for _ in 0..STORM_RETRIES {
-        assert_eq!(stage.simulation.pace(&request), Duration::ZERO);
-        (to, request) = requests(&stage.answer(to, &request, AnswerKind::Redirect)).remove(0);
-    }
-    assert_eq!([(); 2].map(|()| stage.simulation.pace(&request)), [storm::QUICK_PACE, 2 * storm::QUICK_PACE]);
-    let (to, other) = requests(&stage.advance_to(3.0)).remove(0);
-    let (_, other) = requests(&stage.answer(to, &other, AnswerKind::Redirect)).remove(0);
-    assert_eq!(stage.simulation.pace(&other), Duration::ZERO);
-}
-
-#[test]
 fn a_storm_is_hopeless_only_after_a_long_stall() {
     let mut stage = stage(json!({"lifetime": 30})).ready();
     stage.simulation.end_hopeless_storms();
