@@ -23,6 +23,13 @@ impl Cluster {
     /// Starts servers on directories from an archive. `names` has the directory of each server, or "" for one that is
     /// not started. A single server keeps the ID that its directory has.
     fn from_archive(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
+        let mut cluster = Cluster::unpacked(archive, names, options);
+        (0..names.len()).filter(|position| !names[*position].is_empty()).for_each(|position| cluster.restart(position));
+        cluster
+    }
+
+    /// Like [`from_archive`](Self::from_archive), but starts no server.
+    fn unpacked(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
         let mut cluster = Cluster::launch(0, options, None);
         cluster.set_shell_prelude(&emulation().unwrap_or_default());
         let addresses = free_addresses(names.len());
@@ -39,9 +46,14 @@ impl Cluster {
             let mut tar = child::command("tar");
             tar.args(["-xJof", &format!("{RELEASES}/{archive}"), "--strip-components=1", "-C"]);
             run_with_status(tar.arg(directory).arg(name), 0);
-            cluster.restart(position);
         }
         cluster
+    }
+
+    /// The three stopped members that 0.11.0 has left at a log version: 1, 4, 5, 6 or 7. The first has an uncommitted
+    /// tail, the second has all committed entries, and the third needs a snapshot.
+    pub(crate) fn stopped_at_version(version: u32, options: &[&str]) -> Cluster {
+        Cluster::unpacked(&format!("0.11.0/version-{version}.tar.xz"), &["1", "2", "3"], options)
     }
 
     /// Starts the single server that 0.1.0-late has left, and holds it in that release's format. Servers that join it are
@@ -253,6 +265,75 @@ fn assert_past_keys(release: &str) {
     run_with_status(child::command("tar").args(["-xJof", &archive, "-C"]).arg(directory.path()), 0);
     let options = format!("--data {}/9 --until {}", directory.path().display(), expected_of(release)["past index"]);
     assert_keys(&restored(&dump(PROGRAM, &options).0), release, "past", &["0", "3"]);
+}
+
+/// Replaces each Unix time in milliseconds with its hour, because a restart shifts the deadlines a little.
+fn in_hours(reply: Json) -> Json {
+    match (reply.as_i64(), reply) {
+        (Some(ms @ 4_000_000_000_000..), _) => (ms / 3_600_000).into(),
+        (_, Json::Array(replies)) => replies.into_iter().map(in_hours).collect(),
+        (_, reply) => reply,
+    }
+}
+
+fn assert_replies(client: &mut Client, exchanges: &Json) {
+    for exchange in list(exchanges) {
+        let words: Vec<&str> = list(&exchange[0]).iter().map(text).collect();
+        assert_eq!(in_hours(ask(client, &words)), exchange[1], "{words:?}");
+    }
+}
+
+/// Starts the members in both orders that decide the fate of the tail, and compares their replies with those of 0.11.0.
+fn assert_answers_as_0_11_0(version: u32) {
+    let expected: Json = serde_json::from_slice(&unpack(&format!("0.11.0/version-{version}.json.xz"))).expect("JSON");
+    for (outcome, leader, last) in [("with the tail", 0, 1), ("without the tail", 1, 0)] {
+        let mut cluster = Cluster::stopped_at_version(version, &[]);
+        [leader, 2].into_iter().for_each(|position| cluster.restart(position));
+        cluster.submit_with_retries(&["SET", "new", "1"]);
+        cluster.restart(last);
+        (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+        cluster.readers().iter_mut().for_each(|client| assert_replies(client, &expected[outcome]["reads"]));
+        cluster.run_member("verify");
+
+        // Now the logs have entries of both versions.
+        (0..3).for_each(|position| cluster.kill(position));
+        (0..3).for_each(|position| cluster.restart(position));
+        cluster.submit_with_retries(&["SET", "new", "2"]);
+        (0..3).for_each(|position| cluster.await_value(position, "new", "2"));
+        cluster.readers().iter_mut().for_each(|client| assert_replies(client, &expected[outcome]["reads"]));
+        for exchange in list(&expected[outcome]["writes"]) {
+            let words: Vec<&str> = list(&exchange[0]).iter().map(text).collect();
+            assert_eq!(to_json(cluster.submit_with_retries(&words)), exchange[1], "{words:?}");
+        }
+    }
+}
+
+#[test]
+fn a_cluster_at_log_version_1_answers_as_in_0_11_0() {
+    assert_answers_as_0_11_0(1);
+}
+
+#[test]
+fn a_cluster_at_log_version_4_answers_as_in_0_11_0() {
+    assert_answers_as_0_11_0(4);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_cluster_at_log_version_5_answers_as_in_0_11_0() {
+    assert_answers_as_0_11_0(5);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_cluster_at_log_version_6_answers_as_in_0_11_0() {
+    assert_answers_as_0_11_0(6);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_cluster_at_log_version_7_answers_as_in_0_11_0() {
+    assert_answers_as_0_11_0(7);
 }
 
 #[test]
