@@ -5,55 +5,14 @@
 use std::time::Duration;
 
 use crate::consensus::Storage;
-use crate::replica::{MAX_ENTRY_BYTES, Options};
+use crate::replica::Options;
 use crate::routes::Plan;
 
 const MAX_DURATION: Duration = Duration::from_secs(3_600);
 
 /// The heartbeat interval to use if the user sets none, and the default is too long for the timeouts that the user has
-/// set. Options that were written for a default of 1.5 s thus stay valid.
+/// set.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
-
-/// Obsolete option names, as (old name, new name). The new name is `None` if the option no longer has any effect.
-const OBSOLETE_NAMES: [(&str, Option<&str>); 12] = [
-    ("election_timeout_min", Some("election_timeout")),
-    ("election_timeout_max", None),
-    ("append_retry_min", Some("retry_min")),
-    ("append_retry_max", None),
-    ("follower_timeout", Some("retry_max")),
-    ("max_uncommitted", Some("max_unsettled")),
-    ("perish", None),
-    ("replies", None),
-    ("retries_per_entry", None),
-    ("retry_cost", None),
-    ("retry_rebate", None),
-    ("retry_saving", None),
-];
-
-/// Whether the setting is a size that the first release accepted, but that no longer fits into a datagram. Such a size
-/// is lowered to [`MAX_ENTRY_BYTES`].
-fn is_lowered(name: &str, value: &str) -> bool {
-    const EARLIER_MAX: usize = 63_007;
-    matches!(name, "max_put_bytes" | "max_append_bytes")
-        && value.parse().is_ok_and(|bytes: usize| MAX_ENTRY_BYTES < bytes && bytes <= EARLIER_MAX)
-}
-
-/// Returns one warning for each obsolete option name in `text`, and for each size that is too large for a datagram and
-/// is therefore reduced. The text must be valid for [`Options::from_text`].
-pub fn warnings(text: &str) -> impl Iterator<Item = String> {
-    let settings = text.split(',').filter_map(|part| part.split_once('='));
-    settings.filter_map(|(name, value)| {
-        let name = name.trim();
-        if is_lowered(name, value.trim()) {
-            return Some(format!("the option {name} is lowered to {MAX_ENTRY_BYTES}"));
-        }
-        let (name, today) = OBSOLETE_NAMES.iter().find(|it| it.0 == name)?;
-        Some(match today {
-            Some(today) => format!("the option {name} has been renamed to {today}"),
-            None => format!("the option {name} no longer has any effect"),
-        })
-    })
-}
 
 /// The group of an option. `docs/bench/replica.md` lists the groups in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -182,15 +141,6 @@ impl Options {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if is_lowered(name, value) {
-            return self.set(name, &MAX_ENTRY_BYTES.to_string());
-        }
-        let earlier = OBSOLETE_NAMES.iter().find(|(earlier, _)| *earlier == name);
-        let name = match earlier {
-            Some((_, Some(today))) => today,
-            Some((_, None)) => return Ok(()),
-            None => name,
-        };
         let slot = self.slots().into_iter().find_map(|(_, known, slot)| (known == name).then_some(slot));
         let Some(slot) = slot else {
             let known: Vec<_> = self.slots().iter().map(|(_, known, _)| *known).collect();
@@ -326,28 +276,6 @@ mod tests {
     }
 
     #[test]
-    fn names_of_earlier_releases_are_accepted_with_a_warning() {
-        let text = "election_timeout_min=5s, perish=0.01,replies=leader,lease=250ms";
-        let options = Options::from_text(text).expect("well-formed");
-        assert_eq!(options.changes(), "lease=250ms,election_timeout=5s");
-        let warnings: Vec<_> = warnings(text).collect();
-        assert_eq!(
-            warnings,
-            [
-                "the option election_timeout_min has been renamed to election_timeout",
-                "the option perish no longer has any effect",
-                "the option replies no longer has any effect",
-            ]
-        );
-        let page = include_str!("../docs/bench/replica.md");
-        for (name, today) in OBSOLETE_NAMES {
-            assert!(page.contains(&format!("`{name}`")), "{name}");
-            let is_known = |name| Options::default().slots().iter().any(|it| it.1 == name);
-            assert!(!is_known(name) && today.is_none_or(is_known), "{name}");
-        }
-    }
-
-    #[test]
     fn prompt_stands_for_options_that_can_be_changed_again() {
         let options = Options::from_text("prompt, answerer_doubt=200ms").expect("well-formed");
         assert_eq!(options.changes(), "answerer_doubt=200ms,message_price=1ms");
@@ -412,24 +340,11 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_that_fit_the_heartbeats_of_b426002_are_accepted() {
-        for text in ["election_timeout_min=3s", "leader_stickiness=1800ms"] {
+    fn the_default_heartbeat_interval_yields_to_shorter_timeouts() {
+        for text in ["election_timeout=3s", "leader_stickiness=1800ms"] {
             let timing = Options::from_text(text).expect(text).consensus.timing;
             assert_eq!(timing.heartbeat_interval, Duration::from_millis(1_500));
             assert!(Options::from_text(&format!("{text},heartbeat_interval=1900ms")).is_err());
-        }
-    }
-
-    #[test]
-    fn sizes_that_b426002_accepted_are_lowered_with_a_warning() {
-        for name in ["max_put_bytes", "max_append_bytes"] {
-            for (bytes, count) in [(62_507, 0), (62_508, 1), (63_007, 1)] {
-                let text = format!("{name} = {bytes}");
-                let options = Options::from_text(&text).expect(&text);
-                assert_eq!(options.changes(), format!("{name}=62507"));
-                assert_eq!(warnings(&text).count(), count, "{text}");
-            }
-            assert!(Options::from_text(&format!("{name}=63008")).is_err());
         }
     }
 

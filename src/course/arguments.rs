@@ -4,7 +4,6 @@ use std::ffi::OsString;
 
 use crate::consensus::members::MAX_MEMBERS;
 use crate::id::Id;
-use crate::options;
 use crate::replica::Options;
 
 /// The environment variable that sets protocol options, for example `lease=250ms,heartbeat_interval=1s`.
@@ -110,14 +109,6 @@ pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
     let value = value.unwrap_or_default();
     let text = value.to_str().ok_or_else(|| format!("{OPTIONS_VARIABLE}: {value:?} is not UTF-8"))?;
     Options::from_text(text).map_err(|error| format!("{OPTIONS_VARIABLE}: {error}"))
-}
-
-/// Returns a warning for each outdated option in `value`: one that has been renamed, has no effect any more, or sets a
-/// size that must be lowered to fit into a datagram. `value` must be a valid setting of [`OPTIONS_VARIABLE`].
-pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
-    let value = value.unwrap_or_default();
-    let warnings = options::warnings(value.to_str().unwrap_or_default());
-    warnings.map(|it| format!("{OPTIONS_VARIABLE}: {it}")).collect()
 }
 
 fn parse_id(what: &str, text: &str) -> Result<Id, String> {

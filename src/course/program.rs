@@ -49,9 +49,6 @@ fn serve(arguments: &Arguments) -> ExitCode {
         let bytes = &mut options.consensus.limits.max_append_bytes;
         *bytes = (*bytes).min(MACOS_APPEND_BYTES);
     }
-    for warning in arguments::option_warnings(std::env::var_os(OPTIONS_VARIABLE)) {
-        print_error(&warning);
-    }
     let filter = logging::Filter::from_env();
     if let Some(warning) = filter.warning().filter(|_| std::env::var_os(logging::WARNED_VARIABLE).is_none()) {
         print_error(&warning);

@@ -124,7 +124,6 @@ pub struct Options {
     #[arg(
         short,
         long = "config_directory",
-        visible_alias = "config-directory",
         value_name = "DIR",
         env = DIRECTORY_VARIABLE,
         help_heading = "Tests and runs"

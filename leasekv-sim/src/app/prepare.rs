@@ -21,7 +21,7 @@ use crate::config::{Config, repeated_keys};
 use crate::drivers::python::timings::MachineLoad;
 use crate::grading::points::Points;
 use crate::input;
-use leasekv::course::arguments::{OPTIONS_VARIABLE, option_warnings, parse_options};
+use leasekv::course::arguments::{OPTIONS_VARIABLE, parse_options};
 
 /// The size limit in bytes for the file that assigns points to tests.
 const MAX_POINTS_BYTES: u64 = 1 << 20;
@@ -232,10 +232,6 @@ fn replicas(options: &Options) -> Result<ReplicaMode, String> {
         return Err("--slow: only a replica in Python can be run on a simulated slow machine".to_owned());
     }
     if options.r#virtual {
-        for warning in option_warnings(std::env::var_os(OPTIONS_VARIABLE)) {
-            // Ignore write errors: stderr may be a closed pipe.
-            let _ = writeln!(std::io::stderr(), "{warning}");
-        }
         return Ok(ReplicaMode::Embedded(Box::new(read()?)));
     }
     if is_own {

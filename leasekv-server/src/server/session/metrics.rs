@@ -308,8 +308,6 @@ impl Metrics {
             ("clients", "Clients that are connected", connections.clients as f64),
             ("max_clients", "The value of --max-clients", self.max_clients as f64),
             ("client_buffer_bytes", "Memory for the buffers of clients", buffers as f64),
-            ("connections_accepted", "The same as connections_accepted_total", connections.total as f64),
-            ("commands_served", "The same as commands_served_total", self.commands as f64),
             ("keys", "Keys", member.keyspace().len() as f64),
             ("keys_bytes", "Approximate memory for keys and values, which --max-memory limits", member.keyspace().used_memory() as f64),
             ("max_memory_bytes", "The value of --max-memory; 0 if there is no limit", member.max_memory.unwrap_or(0) as f64),

@@ -73,7 +73,7 @@ fn the_metrics_count_requests_refusals_and_the_wait_for_the_disk() {
     world.send_all(client, &["SET a 1", "SET b 1", "SELECT 1", "SET a 1", "GET a"].map(words));
     world.send_all(guest, &["AUTH worker wrong", "AUTH of-0 secret", "GET a", "PUBLISH news a"].map(words));
     world.await_replies(9);
-    check(&world, 0, "clients=2 keys=3 commands_served_total=9 commands_served=9 connections_accepted_total=2");
+    check(&world, 0, "clients=2 keys=3 commands_served_total=9 connections_accepted_total=2");
     check(&world, 0, "write_seconds_count=3 read_seconds_count=1 logins_failed_total=1 commands_denied_total=2");
     check(&world, 0, "connections_rejected_total=0 commits_slow_total=0 writes_unsynced=0 sync_wait_seconds=0");
     world.cluster.set_sync(0, 3 * SECOND);

@@ -133,7 +133,6 @@ fn probes_and_prometheus_are_answered_over_http() {
         "leasekv_keys 1.0",
         "leasekv_write_seconds_count 1",
         "# TYPE leasekv_connections_accepted_total counter",
-        "# TYPE leasekv_connections_accepted gauge",
     ] {
         assert!(metrics.contains(&format!("\n{line}\n")), "no {line} in\n{metrics}");
     }
