@@ -27,7 +27,7 @@ use super::clients::{Clients, Proposal};
 use super::forwarding::Origin;
 use super::log::{ApplyHooks, Words, run_each};
 use crate::redis::keyspace::waiting::may_add_entries;
-use crate::redis::marks::{Mark, PositionMark};
+use crate::redis::marks::Mark;
 use crate::redis::{Keyspace, Spec};
 
 /// Limits the work for blocked `XREAD`s in one entry. A *reader* is a client that is blocked in `XREAD`. A reader that
@@ -124,15 +124,14 @@ impl ApplyHooks for Answering<'_> {
     fn intercept(&mut self, keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]) -> bool {
         self.clients.tracking.before_write(args, keyspace);
         let mark = Mark::decode(spec, args);
-        if self.readers.is_between_requests || matches!(mark, Some(Mark::Place(..))) {
+        if self.readers.is_between_requests || !matches!(mark, None | Some(Mark::Reply(..))) {
             self.readers.serve(self.clients, keyspace);
         }
         self.readers.may_have_data |= may_add_entries(spec);
         // `Outcome` begins an outcome, and `Boundary` ends one that may be followed by another. After any other mark,
         // each write is a whole request.
         if let Some(mark) = mark {
-            self.readers.is_between_requests =
-                !matches!(PositionMark::of(mark), Some(PositionMark::Outcome(_) | PositionMark::Boundary));
+            self.readers.is_between_requests = !matches!(mark, Mark::Outcome(_) | Mark::Boundary);
         }
         let forwarded = spec.may_block().then(|| self.origin.next_writer()).flatten();
         self.clients.returns.before_write(spec, args, forwarded, keyspace);

@@ -23,23 +23,36 @@ impl Ticket {
     const NONE: Ticket = Ticket { run: 0, number: 0 };
 }
 
+/// Every mark but `Reply` stands between two requests, where any member may answer a blocked `XREAD`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark<'a> {
-    /// The log position of a request. It is the first of so many whose replies the origin computes itself: the writes
-    /// among them follow, and the reads are left out.
-    Place(Ticket, u64),
+    /// So many forwarded requests follow, whose replies the origin computes itself. Each write is a request by itself,
+    /// and the reads are left out.
+    Forwarded { first: Ticket, count: u64 },
+    /// The same for the leader's direct requests.
+    Direct { count: u64 },
+    /// The writes up to the next mark are the outcome of this forwarded request.
+    Outcome(Ticket),
+    /// The outcome of a direct request ends here. Further outcomes may follow.
+    Boundary,
     /// The encoded reply to a request whose outcome ends here.
     Reply(Ticket, &'a [u8]),
 }
 
 impl<'a> Mark<'a> {
-    /// Passes the mark's words to `take`.
+    /// Passes the mark's words to `take`. The first four kinds have one name: a special ticket and a count of 0 tell
+    /// them apart.
     pub fn encode(self, take: impl FnOnce(&[&[u8]])) {
-        let (Mark::Place(ticket, _) | Mark::Reply(ticket, _)) = self;
+        let (ticket, count) = match self {
+            Mark::Forwarded { first, count } => (first, count),
+            Mark::Direct { count } => (Ticket::NONE, count),
+            Mark::Outcome(ticket) | Mark::Reply(ticket, _) => (ticket, 0),
+            Mark::Boundary => (Ticket::NONE, 0),
+        };
         let ticket = [ticket.run, ticket.number].map(u64::to_le_bytes);
         match self {
-            Mark::Place(_, count) => take(&[MARK_PLACE.name.as_bytes(), ticket.as_flattened(), &count.to_le_bytes()]),
             Mark::Reply(_, reply) => take(&[MARK_REPLY.name.as_bytes(), ticket.as_flattened(), reply]),
+            _ => take(&[MARK_PLACE.name.as_bytes(), ticket.as_flattened(), &count.to_le_bytes()]),
         }
     }
 
@@ -51,48 +64,20 @@ impl<'a> Mark<'a> {
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
         let (run, position) = ticket.split_at_checked(8)?;
         let ticket = Ticket { run: number(run)?, number: number(position)? };
-        Some(if spec.op == Op::MarkPlace { Mark::Place(ticket, number(last)?) } else { Mark::Reply(ticket, last) })
+        if spec.op == Op::MarkReply {
+            return Some(Mark::Reply(ticket, last));
+        }
+        Some(match (ticket, number(last)?) {
+            (Ticket::NONE, 0) => Mark::Boundary,
+            (Ticket::NONE, count) => Mark::Direct { count },
+            (ticket, 0) => Mark::Outcome(ticket),
+            (first, count) => Mark::Forwarded { first, count },
+        })
     }
 
     /// Whether a write from the log has the name of a mark.
     pub fn is_one(args: &[&[u8]]) -> bool {
         [&MARK_PLACE, &MARK_REPLY].iter().any(|spec| spec.name.as_bytes() == args[0])
-    }
-}
-
-/// What a [`Mark::Place`] means. [`Mark`] is public and cannot grow, so a special ticket and a count of 0 tell these apart.
-///
-/// Each kind stands between two requests, where any member may answer a blocked `XREAD`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PositionMark {
-    /// So many forwarded requests follow. Each write is a request by itself.
-    Forwarded { first: Ticket, count: u64 },
-    /// The same for the leader's direct requests.
-    Direct { count: u64 },
-    /// The writes up to the next mark are the outcome of this forwarded request.
-    Outcome(Ticket),
-    /// The outcome of a direct request ends here. Further outcomes may follow.
-    Boundary,
-}
-
-impl PositionMark {
-    pub(crate) fn of(mark: Mark<'_>) -> Option<PositionMark> {
-        match mark {
-            Mark::Place(Ticket::NONE, 0) => Some(PositionMark::Boundary),
-            Mark::Place(Ticket::NONE, count) => Some(PositionMark::Direct { count }),
-            Mark::Place(ticket, 0) => Some(PositionMark::Outcome(ticket)),
-            Mark::Place(first, count) => Some(PositionMark::Forwarded { first, count }),
-            Mark::Reply(..) => None,
-        }
-    }
-
-    pub(crate) fn mark(self) -> Mark<'static> {
-        match self {
-            PositionMark::Boundary => Mark::Place(Ticket::NONE, 0),
-            PositionMark::Direct { count } => Mark::Place(Ticket::NONE, count),
-            PositionMark::Outcome(ticket) => Mark::Place(ticket, 0),
-            PositionMark::Forwarded { first, count } => Mark::Place(first, count),
-        }
     }
 }
 
@@ -104,7 +89,13 @@ mod tests {
     #[test]
     fn a_mark_is_read_as_it_was_written_and_only_from_the_log() {
         let ticket = Ticket { run: u64::MAX - 1, number: 7 };
-        for mark in [Mark::Place(ticket, 3), Mark::Reply(ticket, b"+OK\r\n")] {
+        for mark in [
+            Mark::Forwarded { first: ticket, count: 3 },
+            Mark::Direct { count: 1 },
+            Mark::Outcome(ticket),
+            Mark::Boundary,
+            Mark::Reply(ticket, b"+OK\r\n"),
+        ] {
             mark.encode(|args| {
                 let spec = find_write(args[0]).expect("the log may have it");
                 assert_eq!(Mark::decode(spec, args), Some(mark));
@@ -114,19 +105,5 @@ mod tests {
                 }
             });
         }
-    }
-
-    #[test]
-    fn each_kind_of_position_mark_is_decoded_as_itself() {
-        let first = Ticket { run: 9, number: 0 };
-        for position in [
-            PositionMark::Boundary,
-            PositionMark::Direct { count: 1 },
-            PositionMark::Outcome(first),
-            PositionMark::Forwarded { first, count: 1 },
-        ] {
-            assert_eq!(PositionMark::of(position.mark()), Some(position));
-        }
-        assert_eq!(PositionMark::of(Mark::Reply(first, b"")), None);
     }
 }

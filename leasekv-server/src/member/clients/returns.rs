@@ -172,11 +172,15 @@ impl Returns {
             return self.announced.pop_front().flatten();
         };
         self.announced.clear();
-        if let Mark::Place(first, count) = mark
+        let announced = match mark {
+            Mark::Forwarded { first, count } => Some((first, count)),
+            Mark::Outcome(ticket) => Some((ticket, 1)),
+            _ => None,
+        };
+        if let Some((first, count)) = announced
             && let Some(run) = self.ended_runs.iter_mut().find(|run| run.id == first.run)
         {
-            // A count of 0 announces the outcome of one request.
-            let numbers = first.number..first.number.saturating_add(count.max(1));
+            let numbers = first.number..first.number.saturating_add(count);
             while let Some((number, pop)) = run.writes.pop_front_if(|(number, _)| *number < numbers.end) {
                 self.announced.extend(numbers.contains(&number).then_some(pop));
             }

@@ -321,7 +321,8 @@ impl Inbox {
         while count > 0 {
             let mut queue = self.take_queue(is_slow);
             for parcel in queue.parcels.drain(..count.min(queue.parcels.len())) {
-                Mark::Place(parcel.next, parcel.items.len() as u64).encode(|words| pack(words, to));
+                Mark::Forwarded { first: parcel.next, count: parcel.items.len() as u64 }
+                    .encode(|words| pack(words, to));
                 to.extend_from_slice(&parcel.writes[parcel.logged_bytes..]);
                 self.bytes -= parcel.load.bytes;
                 count -= 1;
@@ -406,7 +407,7 @@ impl Inbox {
         parcel.next.number += 1;
         let item = parcel.items.pop_front().expect("a queued parcel has a request");
         let Some(protocol) = item.protocol() else {
-            trial.mark(Mark::Place(ticket, 1));
+            trial.mark(Mark::Forwarded { first: ticket, count: 1 });
             return true;
         };
         let (args, rest) = unpack(&parcel.writes[parcel.logged_bytes..]).expect("the parcel was checked");

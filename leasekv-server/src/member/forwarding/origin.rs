@@ -182,7 +182,7 @@ pub(crate) struct Origin {
     observed_below: u64,
     /// Generates the IDs of runs.
     random: SipHasher13,
-    /// While an entry is applied: the last `Mark::Place` has announced a number of this member's requests, and this
+    /// While an entry is applied: the last `Mark::Forwarded` has announced a number of this member's requests, and this
     /// many of them have yet to run. They are at the front of `queue`.
     announced_left: u64,
     /// Whether the outcome of the first request in the queue is being applied.
@@ -629,11 +629,11 @@ impl Origin {
     ///
     /// This member's requests appear in the log in one of two forms:
     ///
-    /// - Without a trial, `Mark::Place` announces a number of consecutive requests. Only the writes among them follow
+    /// - Without a trial, `Mark::Forwarded` announces a number of consecutive requests. Only the writes among them follow
     ///   in the log. The origin runs all the announced requests itself, including the reads, and so computes their
     ///   replies.
-    /// - After a trial, one request takes three parts: `Mark::Place`, the request's outcome, and `Mark::Reply` with its
-    ///   reply. The count in this `Mark::Place` is 0, because the origin has no request to run.
+    /// - After a trial, one request takes three parts: `Mark::Outcome`, the request's outcome, and `Mark::Reply` with its
+    ///   reply. The origin has no request to run.
     pub(crate) fn intercept(
         &mut self,
         keyspace: &mut Keyspace,
@@ -642,13 +642,14 @@ impl Origin {
         clients: &mut Clients,
     ) -> bool {
         match Mark::decode(spec, args) {
-            Some(Mark::Place(ticket, count)) if self.accept_ticket(ticket, count, clients) => {
+            Some(Mark::Forwarded { first, count }) if self.accept_ticket(first, count, clients) => {
                 self.run_earlier_reads(keyspace, clients);
-                (self.announced_left, self.is_in_outcome) = (count, count == 0);
-                // The writes up to the next mark are the outcome of one request.
-                if let Some(first) =
-                    self.queue.front().filter(|first| count == 0 && first.request.interest.is_observed())
-                {
+                (self.announced_left, self.is_in_outcome) = (count, false);
+            }
+            Some(Mark::Outcome(ticket)) if self.accept_ticket(ticket, 1, clients) => {
+                self.run_earlier_reads(keyspace, clients);
+                (self.announced_left, self.is_in_outcome) = (0, true);
+                if let Some(first) = self.queue.front().filter(|first| first.request.interest.is_observed()) {
                     clients.tracking.begin_request(&first.request, keyspace);
                 }
             }
@@ -714,7 +715,7 @@ impl Origin {
         let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
             return false;
         };
-        let is_next = ticket.number == run.first && count.max(1) <= run.ever_sent as u64;
+        let is_next = ticket.number == run.first && count <= run.ever_sent as u64;
         if !is_next {
             error!("the log contains this member's request {}, but request {} was expected", ticket.number, run.first);
             self.close_writers(clients);

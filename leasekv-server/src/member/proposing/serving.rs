@@ -32,7 +32,7 @@ use crate::member::options::{Options, WORK_PER_TURN};
 use crate::redis::keyspace::any_write;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::keyspace::waiting::may_add_entries;
-use crate::redis::marks::PositionMark;
+use crate::redis::marks::Mark;
 use crate::redis::{Keyspace, Reply, pack, unpack};
 use leasekv::consensus::{Term, Time};
 
@@ -113,7 +113,7 @@ pub(super) fn serve_pops(
 pub(super) fn mark_requests(proposal: &mut Proposal) -> usize {
     let mut mark = Vec::new();
     if proposal.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {
-        PositionMark::Direct { count: proposal.requests.len() as u64 }.mark().encode(|words| pack(words, &mut mark));
+        Mark::Direct { count: proposal.requests.len() as u64 }.encode(|words| pack(words, &mut mark));
         proposal.writes.splice(..0, mark.iter().copied());
     }
     mark.len()

@@ -8,7 +8,7 @@ use crate::member::Member;
 use crate::member::clients::{Load, Proposal, Submitted};
 use crate::member::log::Upgrade;
 use crate::member::tests::machines::{Machines, upgraded_cluster};
-use crate::redis::marks::{Mark, PositionMark};
+use crate::redis::marks::Mark;
 use crate::redis::{DiskRoom, Error, Protocol, Reply, RequestLimits, find_write, look_up, unpack};
 
 const USUAL: Agenda = Agenda {
@@ -124,7 +124,7 @@ fn requests_are_marked_only_if_one_follows_a_write_that_may_add_to_a_stream() {
         assert_eq!(proposal.writes[start..], writes);
         let (first, _) = unpack(&proposal.writes).expect("a write");
         let mark = Mark::decode(find_write(first[0]).expect("a write"), &first);
-        assert_eq!(mark.and_then(PositionMark::of), count.map(|count| PositionMark::Direct { count }), "{lines:?}");
+        assert_eq!(mark, count.map(|count| Mark::Direct { count }), "{lines:?}");
     }
 }
 

@@ -27,7 +27,7 @@ use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
 use crate::redis::keyspace::can_redo;
 use crate::redis::keyspace::trial::Trial;
-use crate::redis::marks::PositionMark;
+use crate::redis::marks::Mark;
 
 /// The most bytes of entries in flight that a trial may redo before it runs its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
@@ -132,7 +132,7 @@ pub(super) fn try_proposal(
             // If the request has added to a stream, mark the end of the request in the outcome, so that members can
             // answer blocked `XREAD`s at this point.
             if trial.take_has_added_entries() {
-                trial.mark(PositionMark::Boundary.mark());
+                trial.mark(Mark::Boundary);
             }
             serve(trial, clients, &mut tried.observed);
             count += 1;

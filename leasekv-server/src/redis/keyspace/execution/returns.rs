@@ -176,7 +176,7 @@ impl Trial<'_> {
             && expiry_ms.is_none_or(|ms| ms > clock.ms())
             && self.disk_room.fits(popped.push.len(), [0, 0], false)
             && !popped.is_deleted_by_any(&self.outcome_so_far(), clock);
-        self.mark(Mark::Place(ticket, 0));
+        self.mark(Mark::Outcome(ticket));
         if is_wanted {
             let is_new = self.keyspace().replicated.databases.get(*database).get(key).is_none();
             let mut log = |args: &[&[u8]]| {

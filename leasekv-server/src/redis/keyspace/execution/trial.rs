@@ -225,7 +225,7 @@ impl Trial<'_> {
     ) {
         let is_rewritten = spec.is_costly(args) || matches!(spec.op, Op::Exec | Op::Once);
         let start = self.outcome.len();
-        self.mark(Mark::Place(ticket, u64::from(!is_rewritten)));
+        self.mark(if is_rewritten { Mark::Outcome(ticket) } else { Mark::Forwarded { first: ticket, count: 1 } });
         let (marked, mut reply) = (self.outcome.len(), std::mem::take(&mut self.spare_reply));
         self.logs_reply = is_rewritten;
         self.request_as(requester, spec, args, &mut Reply::new(protocol, &mut reply));
