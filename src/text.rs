@@ -1,7 +1,5 @@
 //! Reads text files, tolerating a byte order mark, Unix and Windows line endings, and blank lines. Also makes untrusted
 //! text safe to print.
-//!
-//! UTF-16 files get their own error message, because a generic "invalid character" error would mislead the user.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
@@ -25,28 +23,25 @@ pub fn excerpt(text: &str, max_characters: usize) -> String {
 ///
 /// # Errors
 ///
-/// A message that asks for UTF-8, with the number of the invalid line if it is known.
+/// A message that names the invalid line, and asks for UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<&str, String> {
-    let bytes = strip_bom(bytes)?;
-    str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        let line = 1 + before.iter().filter(|&&byte| byte == b'\n').count();
+    decode_from_line(1, bytes)
+}
+
+/// A NUL is valid UTF-8, but belongs in no text file: in a password, for example, nobody could type it.
+fn decode_from_line(first: usize, bytes: &[u8]) -> Result<&str, String> {
+    let bytes = strip_bom(bytes);
+    let refusal = |at: usize| {
+        let line = first + bytes[..at].iter().filter(|&&byte| byte == b'\n').count();
         format!("line {line}: not UTF-8; save the file as UTF-8")
-    })
+    };
+    let text = str::from_utf8(bytes).map_err(|error| refusal(error.valid_up_to()))?;
+    text.find('\0').map_or(Ok(text), |at| Err(refusal(at)))
 }
 
 /// Removes the byte order mark from the beginning of a file, if there is one.
-///
-/// # Errors
-///
-/// A message that asks for UTF-8, if the file is saved as UTF-16.
-pub fn strip_bom(bytes: &[u8]) -> Result<&[u8], String> {
-    // Look for a UTF-16 byte order mark or a zero byte. In UTF-16, every ASCII character contains a zero byte.
-    let start = &bytes[..bytes.len().min(2)];
-    if start == b"\xff\xfe" || start == b"\xfe\xff" || start.contains(&0) {
-        return Err("saved as UTF-16; save it as UTF-8".to_owned());
-    }
-    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))
+pub fn strip_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)
 }
 
 /// The lines of a file, without blank ones.
@@ -67,7 +62,7 @@ impl<R: BufRead> Lines<R> {
     ///
     /// # Errors
     ///
-    /// If reading fails, a line is longer than [`MAX_LINE_BYTES`], or the file is saved as UTF-16.
+    /// If reading fails, or a line is longer than [`MAX_LINE_BYTES`] or is not UTF-8 text.
     pub fn read(&mut self) -> io::Result<Option<(usize, &[u8])>> {
         let invalid = |what: String| io::Error::new(ErrorKind::InvalidData, what);
         loop {
@@ -79,17 +74,13 @@ impl<R: BufRead> Lines<R> {
                 return Ok(None);
             }
             self.number += 1;
-            if self.number == 1 {
-                let text = strip_bom(&self.line).map_err(invalid)?.len();
-                self.line.drain(..length - text);
-            }
             if length > MAX_LINE_BYTES {
                 let number = self.number;
                 let what = format!("line {number}: longer than {MAX_LINE_BYTES} bytes");
                 return Err(invalid(what));
             }
-            if !self.line.trim_ascii().is_empty() {
-                return Ok(Some((self.number, self.line.trim_ascii())));
+            if !decode_from_line(self.number, &self.line).map_err(invalid)?.trim_ascii().is_empty() {
+                return Ok(Some((self.number, strip_bom(&self.line).trim_ascii())));
             }
         }
     }
@@ -130,8 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn another_encoding_is_named() {
-        let wrong = "saved as UTF-16; save it as UTF-8";
+    fn another_encoding_is_refused() {
+        let wrong = "line 1: not UTF-8; save the file as UTF-8";
         for text in ["\u{feff}{1}\n", "{1}\n"] {
             for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
                 let bytes = utf16(text, bytes);

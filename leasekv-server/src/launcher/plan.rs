@@ -14,10 +14,9 @@ pub struct Plan {
     pub addresses: Vec<SocketAddr>,
     /// The address at which each server looks like an ordinary Redis server.
     pub standalone_addresses: Vec<SocketAddr>,
-    /// The directory that holds each server's data directory and a file with its output.
-    pub directory: PathBuf,
-    /// Whether `directory` is kept when the servers have stopped.
-    pub is_kept: bool,
+    /// The directory of `--keep`, for each server's data directory and a file with its output. Without it, they go into a
+    /// temporary one.
+    pub kept: Option<PathBuf>,
 }
 
 pub fn help() -> String {
@@ -54,14 +53,7 @@ impl Plan {
             .or_else(|| if port.is_none() { ports.first_free(6_381..6_990) } else { None })
             .or_else(|| ports.any())
             .ok_or("no ports are free; choose some with --standalone-port")?;
-        let kept = given.get("keep").map(PathBuf::from);
-        let temporary = format!("leasekv-cluster-{}", std::process::id());
-        Ok(Plan {
-            addresses,
-            standalone_addresses,
-            is_kept: kept.is_some(),
-            directory: kept.unwrap_or_else(|| std::env::temp_dir().join(temporary)),
-        })
+        Ok(Plan { addresses, standalone_addresses, kept: given.get("keep").map(PathBuf::from) })
     }
 }
 
@@ -113,7 +105,7 @@ mod tests {
     #[test]
     fn without_words_there_are_three_and_nothing_stays() {
         let plan = plan("").expect("there are free ports");
-        assert_eq!((plan.addresses.len(), plan.standalone_addresses.len(), plan.is_kept), (3, 3, false));
+        assert_eq!((plan.addresses.len(), plan.standalone_addresses.len(), plan.kept), (3, 3, None));
     }
 
     #[test]

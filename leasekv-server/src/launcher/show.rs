@@ -1,7 +1,6 @@
 //! Runs the servers and shows a status line for each. On a terminal, the lines are redrawn every second. Otherwise a
 //! line is printed whenever the state of a server changes.
 
-use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -45,13 +44,21 @@ fn run(plan: &Plan) -> Result<(), String> {
         registered.map_err(|error| error.to_string())?;
     }
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let directory = printable(&plan.directory.to_string_lossy());
+    let (path, temporary) = match &plan.kept {
+        Some(kept) => (kept.clone(), None),
+        None => {
+            let made = tempfile::TempDir::with_prefix("leasekv-cluster-");
+            let made = made.map_err(|error| format!("cannot create a directory in TMPDIR: {error}"))?;
+            (made.path().to_owned(), Some(made))
+        }
+    };
+    let directory = printable(&path.to_string_lossy());
     let mut servers = Vec::new();
     // By default, each server would take half of the machine for its keys.
     let max_memory = MemoryLimits::read().default_max_memory(plan.addresses.len()).unwrap_or(0).to_string();
     for (standalone, number) in plan.standalone_addresses.iter().zip(1..) {
         let options = ["--listen-standalone", &standalone.to_string(), "--max-memory", &max_memory];
-        match Server::start_with(&program, number, &plan.addresses, &plan.directory, &options) {
+        match Server::start_with(&program, number, &plan.addresses, &path, &options) {
             Ok(server) => servers.push(server),
             Err(error) => {
                 processes::stop_all(&mut servers);
@@ -63,12 +70,11 @@ fn run(plan: &Plan) -> Result<(), String> {
     await_service(plan, &stop);
     watch(&mut servers, &stop);
     processes::stop_all(&mut servers);
-    if plan.is_kept {
+    let Some(temporary) = temporary else {
         print(&format!("\nAll servers have stopped. Their data is in {directory}.\n"));
         return Ok(());
-    }
-    let removed = fs::remove_dir_all(&plan.directory);
-    removed.map_err(|error| format!("cannot remove {directory}: {error}"))?;
+    };
+    temporary.close().map_err(|error| format!("cannot remove {directory}: {error}"))?;
     print("\nAll servers have stopped, and their directories are removed.\n");
     Ok(())
 }
@@ -182,8 +188,7 @@ mod tests {
         let plan = Plan {
             addresses: addresses([7001, 7002, 7003]),
             standalone_addresses: addresses([6381, 6382, 6383]),
-            directory: "d".into(),
-            is_kept: false,
+            kept: None,
         };
         let text = introduction(&plan, "d", true);
         let begin = "URL: redis://127.0.0.1:6381 (or port 6382, 6383)\nIn cluster mode: redis-cli -c -p 7001\n";

@@ -61,7 +61,7 @@ fn files_are_read_as_people_save_them() {
         let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes);
         fs::write(bench.path(file), utf16.collect::<Vec<u8>>()).unwrap();
         let output = run(&bench, command);
-        let problem = format!("error: {file}: saved as UTF-16; save it as UTF-8\n");
+        let problem = format!("error: {file}: line 1: not UTF-8; save the file as UTF-8\n");
         assert_eq!(stderr(&output), problem, "{command}");
         assert_eq!(output.status.code(), Some(2));
         bench.write(file, &text);

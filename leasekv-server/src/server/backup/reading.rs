@@ -264,16 +264,13 @@ fn describe(start: &[u8]) -> &'static str {
         [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0xfd, b'7', b'z', ..] | [b'B', b'Z', b'h', ..] => {
             "it is compressed. Decompress it, and pipe the output into `--check-backup -` or `import -`"
         }
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
-            "it was saved as text, with a byte order mark. Copy the original again, as a binary file"
-        }
         _ if start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") => {
             "it is an RDB file. Let a Redis load it, and import from that server: see migrating.md in the manual"
         }
         _ if start.starts_with(b"file ") || start.starts_with(b"#TS:") => {
             "it belongs to an append-only file. Let a Redis load it, and import from that server: see migrating.md in the manual"
         }
-        _ => "it does not begin with a request",
+        _ => "it does not begin with a request. If it was saved as text, copy the original again, as a binary file",
     }
 }
 

@@ -42,10 +42,10 @@ pub(super) fn check(settings: &Settings, safeguards: Safeguards) -> Result<(), F
     // check, because it asks them before it serves. The error is transient, so that systemd retries.
     if let Some(parent) = data.parent().filter(|it| is_alone && it.is_absolute() && it.try_exists().is_ok_and(|is| !is))
     {
-        let quoted = shown_path(parent).replace('\'', r"'\''");
+        let quoted = shlex::try_quote(&shown_path(parent)).unwrap_or_default().into_owned();
         return Err(Fatal::transient(refusal(&format!(
             "its parent directory does not exist. If this server has run before, mount its volume. For a new, empty \
-             store, run `mkdir -p '{quoted}'`"
+             store, run `mkdir -p {quoted}`"
         ))));
     }
     if !is_alone && has_unguarded_cluster_port(settings, safeguards) {

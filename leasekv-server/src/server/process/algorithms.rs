@@ -11,8 +11,10 @@ use std::fmt;
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, alg_id};
+use x509_cert::der::Decode;
+use x509_cert::der::asn1::UintRef;
 
-use super::x509::{Fields, elements};
+use super::x509::Fields;
 
 /// The advice for a key that ring cannot use.
 pub(super) const KEY_TYPES: &str = "Use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048, 3072 or 4096 bits";
@@ -61,11 +63,11 @@ pub(super) fn find_unsupported(
     let mut issuers =
         intermediates.iter().chain(&authorities).filter(|issuer| checked.clone().any(|it| it.issuer == issuer.subject));
     // Report an unsupported issuer key first, because signing again with another hash would not fix that.
-    if issuers.any(|issuer| is_key_supported(issuer.key_info, supported) == Some(false)) {
+    if issuers.any(|issuer| is_key_supported(issuer, supported) == Some(false)) {
         return Some(Unsupported::IssuerKey);
     }
     let is_known = |id: &[u8]| supported.all.iter().any(|algorithm| *algorithm.signature_alg_id() == *id);
-    checked.clone().any(|it| !is_known(it.signature_algorithm)).then_some(Unsupported::Signature)
+    checked.clone().any(|it| !is_known(&it.signature_algorithm)).then_some(Unsupported::Signature)
 }
 
 /// Whether ring supports the type of public key that has the algorithm identifier `id`.
@@ -73,17 +75,15 @@ pub(super) fn is_key_type_supported(id: &[u8], supported: &WebPkiSupportedAlgori
     supported.all.iter().any(|algorithm| *algorithm.public_key_alg_id() == *id)
 }
 
-/// Whether ring can verify signatures with the public key in this `SubjectPublicKeyInfo`. Returns `None` if the key
-/// cannot be parsed.
-fn is_key_supported(key_info: &[u8], supported: &WebPkiSupportedAlgorithms) -> Option<bool> {
+/// Whether ring can verify signatures with this certificate's public key. Returns `None` if the key cannot be parsed.
+fn is_key_supported(certificate: &Fields, supported: &WebPkiSupportedAlgorithms) -> Option<bool> {
     /// The first byte of an uncompressed elliptic curve point. ring does not support compressed points.
     const UNCOMPRESSED: u8 = 4;
-    let mut parts = elements(key_info).map(|(_, contents)| contents);
-    // A bit string begins with the number of its unused bits.
-    let (id, key) = (parts.next()?, parts.next()?.get(1..)?);
+    let (id, key) = (&certificate.key_algorithm[..], &certificate.key[..]);
     Some(if *id == *alg_id::RSA_ENCRYPTION {
-        let (_, modulus) = elements(elements(key).next()?.1).next()?;
-        (2_048..=8_192).contains(&(8 * modulus.iter().skip_while(|byte| **byte == 0).count()))
+        // An RSA key is a sequence of the modulus and the exponent.
+        let modulus = *Vec::<UintRef<'_>>::from_der(key).ok()?.first()?;
+        (2_048..=8_192).contains(&(8 * modulus.as_bytes().len()))
     } else if *id == *alg_id::ECDSA_P256 || *id == *alg_id::ECDSA_P384 {
         key.first() == Some(&UNCOMPRESSED)
     } else {

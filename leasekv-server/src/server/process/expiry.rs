@@ -7,10 +7,10 @@ use super::x509::Fields;
 /// When a server's `chain` expires, as Unix time in seconds. That is the earliest expiry among its certificates and its
 /// issuer in `authorities`. Returns `None` if no certificate can be parsed.
 pub(super) fn of_chain(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> Option<i64> {
-    let chain: Vec<Fields<'_>> = chain.iter().filter_map(|it| Fields::read(it)).collect();
-    let issuer = chain.last()?.issuer;
+    let chain: Vec<Fields> = chain.iter().filter_map(|it| Fields::read(it)).collect();
+    let issuer = &chain.last()?.issuer;
     // A renewed CA certificate has the same subject as the old one. If both are present, the later expiry counts.
-    let issuers = authorities.iter().filter_map(|it| Fields::read(it)).filter(|it| it.subject == issuer);
+    let issuers = authorities.iter().filter_map(|it| Fields::read(it)).filter(|it| it.subject == *issuer);
     chain.iter().map(|it| it.not_after).chain(issuers.map(|it| it.not_after).max()).min()
 }
 

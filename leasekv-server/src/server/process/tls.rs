@@ -588,6 +588,8 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
     name.map_err(|error| format!("{host}: {error}"))
 }
 
+const EXPECTED_FORMAT: &str = "It must be in PEM format, and saved as UTF-8";
+
 /// Reads a PEM file.
 fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
     let bytes = source.read(path).map_err(|error| file_error(path, error))?;
@@ -598,8 +600,8 @@ fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
             "it is binary, and not in PEM format. Convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12 -nodes`",
         ));
     }
-    let text = text::strip_bom(&bytes).map_err(|what| file_error(path, what))?;
-    Ok(text.to_vec())
+    // The comments around the PEM blocks may be in any encoding.
+    Ok(text::strip_bom(&bytes).to_vec())
 }
 
 fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>, String> {
@@ -612,7 +614,7 @@ fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>
         ));
     }
     let key = PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
-        pem::Error::NoItemsFound => file_error(path, "there is no private key in it"),
+        pem::Error::NoItemsFound => file_error(path, format!("there is no private key in it. {EXPECTED_FORMAT}")),
         _ => file_error(path, error),
     })?;
     if provider().key_provider.load_private_key(key.clone_key()).is_err() {
@@ -628,7 +630,7 @@ fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'s
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let found = found.map_err(|error| file_error(path, error))?;
     match found.is_empty() {
-        true => Err(file_error(path, "there is no certificate in it")),
+        true => Err(file_error(path, format!("there is no certificate in it. {EXPECTED_FORMAT}"))),
         false => Ok(found),
     }
 }

@@ -31,9 +31,11 @@ fn a_backup_is_restored_only_if_it_is_whole() {
         assert_eq!(target.client(0).submit(&["DBSIZE"]), Value::Integer(0));
     }
 
+    let (reader, _writer) = std::io::pipe().expect("a pipe");
+    Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", directory.path().join("none")))
+        .expect(2, &["Name a directory with enough room in TMPDIR"]);
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
-    let running =
-        Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", directory.path().join("none")));
+    let running = Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", directory.path()));
     writer.write_all(&backup).expect("it reads");
     drop(writer);
     running.expect(0, &["restored 5 keys"]);

@@ -201,7 +201,7 @@ fn words(line: &str) -> Vec<String> {
 #[test]
 fn a_cluster_takes_its_options_in_any_form() {
     let plan = Plan::read(words("--replicas=2 --keep --b")).expect("a plan");
-    assert_eq!((plan.addresses.len(), plan.directory.as_path(), plan.is_kept), (2, Path::new("--b"), true));
+    assert_eq!((plan.addresses.len(), plan.kept.as_deref()), (2, Some(Path::new("--b"))));
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn a_single_server_creates_no_store_below_a_missing_directory() {
     let volume = directory.path().join("volume").display().to_string();
     for kind in &KINDS[..2] {
         let said = refusal(directory.path(), &format!("--data {volume}/kv {kind}"));
-        assert!(said.contains("mount its volume") && said.contains(&format!("`mkdir -p '{volume}'`")), "{said}");
+        assert!(said.contains("mount its volume") && said.contains(&format!("`mkdir -p {volume}`")), "{said}");
         assert_eq!(entries(directory.path()), 0);
     }
 }

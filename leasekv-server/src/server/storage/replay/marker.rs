@@ -197,11 +197,7 @@ pub fn warning(settings: &Settings) -> Option<String> {
 
 /// Quotes a word for a shell, if that is needed.
 fn quoted(word: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-=:,".contains(it);
-    match word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", leasekv::text::printable(word).replace('\'', r"'\''")),
-    }
+    shlex::try_quote(&leasekv::text::printable(word)).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
-use std::path::PathBuf;
 
 use super::error::Error;
 use super::open_value::OpenValue;
@@ -23,10 +22,6 @@ use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
-
-/// The directories to which piped input is copied if the usual temporary directory is not writable, as in many
-/// containers.
-const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
 
 /// The most passes over a backup in one run. A further pass repeats the values whose replies were lost.
 const MAX_PASSES: usize = 5;
@@ -310,19 +305,12 @@ fn open(path: &str) -> io::Result<File> {
         }
         _ => {}
     }
-    let failure = |directory: PathBuf, error: io::Error| {
-        let shown = directory.display();
+    let failure = |error: io::Error| {
+        let shown = std::env::temp_dir().display().to_string();
         io::Error::other(format!("cannot copy it to {shown}: {error}. Name a directory with enough room in TMPDIR"))
     };
-    let usual = std::env::temp_dir();
-    let (mut copy, directory) = match tempfile::tempfile_in(&usual) {
-        Ok(copy) => (copy, usual),
-        Err(error) => {
-            let other = OTHER_DIRECTORIES.iter().find_map(|it| Some((tempfile::tempfile_in(it).ok()?, it.into())));
-            other.ok_or_else(|| failure(usual, error))?
-        }
-    };
-    io::copy(&mut file, &mut copy).map_err(|error| failure(directory, error))?;
+    let mut copy = tempfile::tempfile().map_err(failure)?;
+    io::copy(&mut file, &mut copy).map_err(failure)?;
     Ok(copy)
 }
 
