@@ -10,8 +10,7 @@ use super::jobs::{News, RunSettings, run_all};
 use super::plan::Task;
 use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
-use crate::show::reasons::Told;
-use crate::show::why;
+use crate::show::output;
 use crate::trace::{Trace, file};
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
@@ -75,7 +74,7 @@ pub(super) fn repeat(
     let tasks = failed.into_iter().map(|run| run.task).collect();
     let mut text = String::new();
     run_all(tasks, settings, look, context, |_, news| {
-        let News::Finished(finished, causes) = news else { return };
+        let News::Finished(finished) = news else { return };
         let (config, seed) = key(&finished.task);
         let now = finished.trace.as_ref().map(digest);
         if finished.report.complete && now.as_ref() != before.get(&(config.clone(), seed)) {
@@ -87,7 +86,7 @@ pub(super) fn repeat(
         } else if finished.report.complete && look == Look::Variables {
             let (found, command) = (finished.violations.first(), &finished.circumstances.command);
             text += &format!("\n{config} with seed {seed}, played again with its variables watched:");
-            text += &why::explanation((&finished.report, &causes), found, command, Told::All, paint);
+            text += &output::failure_explanation(&finished.report, found, command, paint);
         }
     })?;
     Ok(text)

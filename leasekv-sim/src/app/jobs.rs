@@ -21,7 +21,7 @@ use crate::show::terminal::Terminal;
 use crate::trace::compile::{Invocation, compile};
 use crate::trace::{self, Trace};
 use crate::verdict::causes::Diagnosis;
-use crate::verdict::report::{Diagnosed, Report};
+use crate::verdict::report::Report;
 use crate::verdict::seen::explain;
 use crate::verdict::violation::{Violation, violation};
 
@@ -78,8 +78,8 @@ impl FinishedRun {
 /// What becomes known of a run.
 pub(super) enum News {
     /// A run has failed, and its replay is about to look for the cause. It has the description of its test, if any.
-    Failed(Box<Diagnosed>, Option<&'static str>),
-    Finished(Box<FinishedRun>, Vec<Diagnosis>),
+    Failed(Box<Report>, Option<&'static str>),
+    Finished(Box<FinishedRun>),
 }
 
 /// Runs all tasks, and passes their results to `on_news` in task order. Stops early if a signal arrives or stdout is
@@ -166,10 +166,10 @@ fn run_worker(
             context.signals.cancel_all();
         }
         // Take no more tasks if this run was interrupted.
-        let is_last = finished.as_ref().is_ok_and(|it| it.0.was_interrupted());
+        let is_last = finished.as_ref().is_ok_and(FinishedRun::was_interrupted);
         // Flush the terminal, so that everything the run has printed appears above its result.
         context.terminal.text(String::new());
-        let finished = finished.map(|(run, diagnoses)| News::Finished(Box::new(run), diagnoses));
+        let finished = finished.map(|run| News::Finished(Box::new(run)));
         if sender.send((number, finished)).is_err() || is_last {
             return;
         }
@@ -184,14 +184,14 @@ fn run_one(
     look: Look,
     context: &mut RunContext<'_>,
     on_failure: impl FnOnce(News),
-) -> Result<(FinishedRun, Vec<Diagnosis>), String> {
+) -> Result<FinishedRun, String> {
     // A recording asks a replica for its state, which may change its run. So a Python replica is always recorded.
     let is_python = matches!(settings.replicas, ReplicaMode::Python(..));
     let keep_recording = is_python || settings.keep_failed || task.trace_files.are_wanted();
     let mut written = Written::default();
     let mut aborted = None;
     let mut sight = None;
-    let ((report, diagnoses), recording, broken_invariant) = match settings.replicas {
+    let (report, recording, broken_invariant) = match settings.replicas {
         ReplicaMode::Processes(program) => {
             let name = format!("{}.seed-{}", task.config.name, task.seed);
             let directories = settings.directories.map(|all| all.join(name));
@@ -206,7 +206,7 @@ fn run_one(
                 other_runs: settings.at_a_time - 1,
                 start_lock,
             };
-            let run = processes::run_diagnosed(&spec, context);
+            let run = processes::run(&spec, context);
             let (report, recording) = run.map_err(|error| match error {
                 RunError::Program(_) => format!("replica {}: {error}", program.display()),
                 RunError::System(_) => error.to_string(),
@@ -231,13 +231,13 @@ fn run_one(
             })?;
             if look == Look::Variables && played.report.main_cause().is_some() {
                 context.terminal.text(String::new());
-                let failed = Box::new((played.report.clone(), played.diagnoses.clone()));
+                let failed = Box::new(played.report.clone());
                 on_failure(News::Failed(failed, task.test.map(|it| it.description)));
                 python::run::watch(&spec, &mut played, context);
             }
-            explain(&mut played.report, &mut played.diagnoses, &played.sight);
+            explain(&mut played.report, &played.sight);
             sight = Some(played.sight);
-            ((played.report, played.diagnoses), played.recording, None)
+            (played.report, played.recording, None)
         }
         ReplicaMode::Embedded(options) => {
             let spec = virtual_time::run_spec::RunSpec {
@@ -245,9 +245,9 @@ fn run_one(
                 keep_recording,
                 ..virtual_time::run_spec::RunSpec::new(Arc::clone(&task.config), task.seed)
             };
-            let (run, diagnoses) = virtual_time::run::run_diagnosed(&spec);
+            let run = virtual_time::run::run_catching_panics(&spec);
             aborted = run.aborted();
-            ((run.report, diagnoses), run.recording, run.violation)
+            (run.report, run.recording, run.violation)
         }
     };
     let violations = trace::compile::violations(&report, broken_invariant.as_ref());
@@ -259,12 +259,11 @@ fn run_one(
     let keep = went_wrong && (settings.keep_failed || !circumstances.is_virtual);
     let mut trace = None;
     if keep || task.trace_files.are_wanted() {
-        let mut compiled = compile(&report, recording, violations.clone(), &circumstances);
-        compiled.end.results["causes"] = serde_json::json!(diagnoses);
-        let moment_ns = diagnoses.first().and_then(Diagnosis::seen_ns);
+        let compiled = compile(&report, recording, violations.clone(), &circumstances);
+        let moment_ns = report.causes.first().and_then(Diagnosis::seen_ns);
         let code = sight.as_ref().map(|sight| Code { sight, moment_ns });
         std::mem::take(&mut task.trace_files).save_with_code(&compiled, code, &mut written);
         trace = keep.then_some(compiled);
     }
-    Ok((FinishedRun { task, report, broken_invariant, aborted, violations, circumstances, written, trace }, diagnoses))
+    Ok(FinishedRun { task, report, broken_invariant, aborted, violations, circumstances, written, trace })
 }

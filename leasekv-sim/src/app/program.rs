@@ -189,16 +189,13 @@ pub(super) fn read_head(program: &Path, bytes: u64) -> Vec<u8> {
 /// Checks that a script begins with a valid `#!` line, so that it is not mistaken for a shell script.
 fn check_shebang(head: &[u8]) -> Result<(), String> {
     const PYTHON: &str = "the first line must be `#!/usr/bin/env python3`";
-    if head.starts_with(&[0xFF, 0xFE]) || head.starts_with(&[0xFE, 0xFF]) {
-        return Err("saved as UTF-16; save it as UTF-8".to_owned());
-    }
-    if head.is_empty() || head.contains(&0) {
+    // The header of every executable format is padded with zeros.
+    if head.is_empty() || head.windows(3).any(|bytes| bytes == [0; 3]) {
         // The file is unreadable or a binary, so there is no `#!` line to check.
         return Ok(());
     }
-    let line = head.split(|&byte| byte == b'\n').next();
-    let line = String::from_utf8_lossy(line.unwrap_or_default());
-    let Some(command) = line.trim_start_matches('\u{feff}').strip_prefix("#!") else {
+    let line = leasekv::text::decode(head.split(|&byte| byte == b'\n').next().unwrap_or_default())?;
+    let Some(command) = line.strip_prefix("#!") else {
         return Err(format!("{PYTHON}, or name the interpreter of another language"));
     };
     let command = command.trim();
@@ -207,7 +204,7 @@ fn check_shebang(head: &[u8]) -> Result<(), String> {
     let is_env = Path::new(path).file_name() == Some(OsStr::new("env"));
     let lacks_split = is_env && needs_split(argument);
     let right = if lacks_split { format!("#!{path} -S {argument}") } else { format!("#!{command}") };
-    if line.starts_with('\u{feff}') {
+    if head.starts_with("\u{feff}".as_bytes()) {
         return Err(format!(
             "the first line must be `{right}`, without the byte-order mark before it; save the file as UTF-8 without BOM"
         ));
@@ -308,9 +305,14 @@ mod tests {
     #[test]
     fn the_beginning_of_a_program_tells_whether_it_can_be_started() {
         let wrong = |start: &str| check_shebang(start.as_bytes()).err().unwrap_or_default();
-        for good in
-            ["", "\x7fELF\0", "#!/bin/sh\n\r", "#! /bin/sh -e\n", "#!/usr/bin/env sh\nx", "#!/usr/bin/env -S sh -e"]
-        {
+        for good in [
+            "",
+            "\x7fELF\x02\x01\x01\0\0\0",
+            "#!/bin/sh\n\r",
+            "#! /bin/sh -e\n",
+            "#!/usr/bin/env sh\nx",
+            "#!/usr/bin/env -S sh -e",
+        ] {
             assert_eq!(wrong(good), "", "{good:?}");
         }
         let python = "the first line must be `#!/usr/bin/env python3`";
@@ -329,7 +331,7 @@ mod tests {
             wrong("#!/usr/bin/env no-such-language\n"),
             "its first line names `no-such-language`, which is not installed"
         );
-        assert_eq!(check_shebang(b"\xFF\xFE#\0!\0").unwrap_err(), "saved as UTF-16; save it as UTF-8");
+        assert_eq!(check_shebang(b"\xFF\xFE#\0!\0").unwrap_err(), "line 1: not UTF-8; save the file as UTF-8");
     }
 
     #[test]

@@ -57,13 +57,9 @@ fn command_of(program: &str, config_argument: &str, replica: Option<&str>, optio
     text
 }
 
-/// Quotes a text as one word for a shell.
+/// Quotes a text as one word for a shell. Only a NUL cannot be quoted, and no argument or path has one.
 fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() || "_-./=,:+@%".contains(c);
-    match !text.is_empty() && text.chars().all(plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    shlex::try_quote(text).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]
@@ -73,12 +69,12 @@ mod tests {
     #[test]
     fn a_command_is_what_a_shell_takes() {
         assert_eq!(
-            command_of("./run", "crash-3", None, "lease=1s,retry_saving=1s", true),
-            "LEASEKV_OPTIONS=lease=1s,retry_saving=1s ./run crash-3 --virtual"
+            command_of("./run", "crash-3", None, "lease=1s,plan=star", true),
+            "LEASEKV_OPTIONS='lease=1s,plan=star' ./run crash-3 --virtual"
         );
         assert_eq!(
             command_of("leasekv-sim", "a b/<i>'s.json", Some("/x/my replica"), "", false),
-            r"leasekv-sim -r '/x/my replica' 'a b/<i>'\''s.json'"
+            r#"leasekv-sim -r '/x/my replica' "a b/<i>'s.json""#
         );
     }
 }

@@ -158,11 +158,13 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     collector.print_next_heading(context.terminal);
     let is_debugged = matches!(look, Look::Break(_));
     run_all(plan.tasks, settings, look, context, |terminal, news| match news {
-        News::Failed(run, description) => collector.show_verdict((&run.0, &run.1), description, Told::Facts, terminal),
-        News::Finished(run, _) if is_debugged && run.was_interrupted() => {
+        News::Failed(run, description) => {
+            collector.show_verdict((&*run, &run.causes), description, Told::Facts, terminal)
+        }
+        News::Finished(run) if is_debugged && run.was_interrupted() => {
             terminal.text("The run was ended in the debugger, without a verdict.\n".to_owned());
         }
-        News::Finished(run, causes) => collector.record(*run, &causes, terminal),
+        News::Finished(run) => collector.record(*run, terminal),
     })?;
     let ResultCollector {
         paint,
@@ -308,7 +310,7 @@ impl ResultCollector<'_> {
     }
 
     /// Prints a finished run, and records its results for the summary and the output files.
-    fn record(&mut self, mut finished: FinishedRun, causes: &[Diagnosis], terminal: &mut Terminal) {
+    fn record(&mut self, mut finished: FinishedRun, terminal: &mut Terminal) {
         let violation = finished.violation();
         let was_interrupted = finished.was_interrupted();
         let keeps_source = self.keeps_source;
@@ -316,7 +318,7 @@ impl ResultCollector<'_> {
         let kept = finished.trace.take_if(|_| !self.is_repeated).and_then(|trace| {
             kept_traces::save_recent(&self.failed_runs_directory, &finished.report, allowed(trace), self.total)
         });
-        self.show(&finished, causes, kept, terminal);
+        self.show(&finished, kept, terminal);
         let FinishedRun { task, report, broken_invariant, violations, circumstances, written, trace, aborted } =
             finished;
         self.written.merge(written);
@@ -333,7 +335,6 @@ impl ResultCollector<'_> {
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
             let mut object = results::json_object(&report, self.way.is_virtual, command, violation.as_deref());
-            object["causes"] = serde_json::json!(causes);
             if !json.allows_source() {
                 without_source::results(&mut object);
             }
@@ -351,7 +352,7 @@ impl ResultCollector<'_> {
         }
         let mut sample = Sample::of(&report, broken_invariant.as_ref());
         if let Some(why) = aborted {
-            why.clone_into(&mut sample.main_cause);
+            (sample.main_cause, sample.no_recovery) = (why.to_owned(), None);
         }
         self.sweep_of(&task).samples.push(sample);
         if self.is_suite && !self.is_repeated {
@@ -372,8 +373,8 @@ impl ResultCollector<'_> {
     }
 
     /// `kept` is the path of the run's trace.
-    fn show(&mut self, finished: &FinishedRun, causes: &[Diagnosis], kept: Option<PathBuf>, terminal: &mut Terminal) {
-        let (report, paint) = (&finished.report, self.paint);
+    fn show(&mut self, finished: &FinishedRun, kept: Option<PathBuf>, terminal: &mut Terminal) {
+        let (report, causes, paint) = (&finished.report, &finished.report.causes[..], self.paint);
         if let Some(what) = &finished.broken_invariant {
             terminal.text(format!("VIOLATION {what}\n"));
         }

@@ -24,9 +24,6 @@ use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
 use crate::show::output;
 use crate::show::paint::Paint;
-use crate::show::reasons::Told;
-use crate::show::why;
-use crate::verdict::causes::Diagnosis;
 use crate::verdict::report::Report;
 use cuts::{CUTS, Scenario};
 use failure::Failure;
@@ -227,12 +224,12 @@ impl Search<'_, '_> {
 
     /// Makes a run. Returns `None` if it was interrupted.
     fn play(&mut self, task: Task) -> Result<Option<FinishedRun>, String> {
-        let finished = self.play_looking(task, Look::Places)?.map(|it| it.0);
+        let finished = self.play_looking(task, Look::Places)?;
         self.runs += usize::from(finished.is_some());
         Ok(finished)
     }
 
-    fn play_looking(&mut self, task: Task, look: Look) -> Result<Option<(FinishedRun, Vec<Diagnosis>)>, String> {
+    fn play_looking(&mut self, task: Task, look: Look) -> Result<Option<FinishedRun>, String> {
         let settings = RunSettings {
             replicas: self.replicas,
             at_a_time: 1,
@@ -243,11 +240,11 @@ impl Search<'_, '_> {
         };
         let mut finished = None;
         run_all(vec![task], settings, look, self.context, |_, news| {
-            if let News::Finished(run, causes) = news {
-                finished = Some((*run, causes));
+            if let News::Finished(run) = news {
+                finished = Some(*run);
             }
         })?;
-        Ok(finished.filter(|(run, _)| !run.was_interrupted()))
+        Ok(finished.filter(|run| !run.was_interrupted()))
     }
 
     /// Prints why a run fails. Only this run of a Python replica is watched.
@@ -255,15 +252,9 @@ impl Search<'_, '_> {
         let is_python = matches!(self.replicas, ReplicaMode::Python(..));
         let again = is_python.then(|| self.play_looking(run.task.with_seed(run.task.seed), Look::Variables));
         let kind = |run: &FinishedRun| run.report.main_cause().map(|cause| cause.kind);
-        let text = match again.and_then(|it| it.ok().flatten()).filter(|it| kind(&it.0) == kind(run)) {
-            Some((run, causes)) => {
-                let (found, command) = (run.violations.first(), &run.circumstances.command);
-                why::explanation((&run.report, &causes), found, command, Told::All, self.paint)
-            }
-            None => {
-                output::failure_explanation(&run.report, run.violations.first(), &run.circumstances.command, self.paint)
-            }
-        };
+        let again = again.and_then(|it| it.ok().flatten()).filter(|it| kind(it) == kind(run));
+        let FinishedRun { report, violations, circumstances, .. } = again.as_ref().unwrap_or(run);
+        let text = output::failure_explanation(report, violations.first(), &circumstances.command, self.paint);
         self.context.terminal.text(text);
     }
 

@@ -43,7 +43,7 @@ impl WorstRuns {
         let mut group_key = cause.map_or_else(|| failure_kinds::normalize(message), failure_kinds::group_key);
         // Wrong values whose texts begin alike may still get different advice.
         if let Some(wrong) = report.observed.wrong_value.as_ref().filter(|wrong| wrong.is_first)
-            && cause.is_some_and(|cause| CauseKind::of(cause) == CauseKind::Incorrect)
+            && cause.is_some_and(|cause| cause.kind == CauseKind::Incorrect)
         {
             group_key += &failure_kinds::wrong_value_key(wrong);
         }

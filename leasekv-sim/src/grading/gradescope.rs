@@ -70,9 +70,8 @@ mod tests {
     use super::*;
     use crate::grading::tests::examples;
     use crate::trace::without_source;
-    use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
+    use crate::verdict::recovery::DID_NOT_RECOVER;
     use crate::verdict::scoring::Tier;
-    use crate::verdict::stored::main_cause;
 
     /// Grades two runs that have passed: one with each tier once, and one with full credit and an early answer.
     fn graded(rules: &str) -> Value {
@@ -106,10 +105,9 @@ mod tests {
         let stuck = format!("{DID_NOT_RECOVER}: stuck");
         let mut sweeps = examples();
         let [passed, excused] = &mut sweeps[0].samples[..] else { panic!("two runs") };
-        let causes = [("storm", "a storm"), (NO_RECOVERY, stuck.as_str())];
-        passed.main_cause = main_cause(causes.into_iter(), true, false).unwrap();
+        passed.no_recovery = Some(stuck.clone());
         passed.early_answer = Some("too soon".to_owned());
-        (excused.passed, excused.main_cause) = (false, main_cause(causes.into_iter(), false, true).unwrap());
+        (excused.passed, excused.has_excuse, excused.no_recovery) = (false, true, Some(stuck.clone()));
         for (rules, score, status, said) in [
             ("", 8.0, "passed", "never recovered, in 2 runs that passed. The course's rules allow it"),
             (r#", "no_recovery": 0.5"#, 4.0, "failed", "never recovered cost 50 % of the points of 2 runs"),
@@ -128,15 +126,14 @@ mod tests {
     #[test]
     fn a_failed_run_tells_once_that_the_cluster_never_recovered() {
         let stuck = format!("{DID_NOT_RECOVER}: stuck");
-        let (crash, no_recovery) = (("crash", "a crash; seen: its source"), (NO_RECOVERY, stuck.as_str()));
-        for (causes, violation, said) in [
-            ([crash, no_recovery], None, format!("a crash\nAlso: {stuck}")),
-            ([no_recovery, crash], None, stuck.clone()),
-            ([no_recovery, crash], Some("a broken rule"), format!("a broken rule\nAlso: {stuck}")),
+        for (main_cause, violation, said) in [
+            ("a crash; seen: its source", None, format!("a crash\nAlso: {stuck}")),
+            (stuck.as_str(), None, stuck.clone()),
+            (stuck.as_str(), Some("a broken rule"), format!("a broken rule\nAlso: {stuck}")),
         ] {
             let mut sweeps = examples();
             let failed = &mut sweeps[1].samples[1];
-            failed.main_cause = main_cause(causes.into_iter(), false, false).unwrap();
+            (failed.main_cause, failed.no_recovery) = (main_cause.to_owned(), Some(stuck.clone()));
             (failed.violation, failed.early_answer) = (violation.map(str::to_owned), Some("too soon".to_owned()));
             let file = results(&without_source::sweeps(&sweeps), &Points::default(), Duration::ZERO, "").unwrap();
             let output = serde_json::from_str::<Value>(&file).unwrap()["tests"][1]["output"].take();

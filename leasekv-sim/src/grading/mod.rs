@@ -56,7 +56,7 @@ impl Flaw {
     /// Describes the flaw, if `run` has it.
     fn of(self, run: &Sample) -> Option<&str> {
         match self {
-            Flaw::NoRecovery => run.no_recovery(),
+            Flaw::NoRecovery => run.no_recovery.as_deref(),
             Flaw::EarlyAcknowledgements => run.early_answer.as_deref(),
         }
     }

@@ -258,9 +258,9 @@ impl<'a> LenientField<'a> {
         let shown = quoted(&text);
         match is_well_formed_id(&text) {
             true => text.parse().map_err(|_| ()),
-            // An oddly spelt ID, such as `000a` for `000A`, is accepted but matches no replica or client. The
+            // An ID in lower case, such as `000a` for `000A`, is accepted but matches no replica or client. The
             // university course's simulator behaves the same way, because it compares IDs as strings.
-            false if python::parses_as_id(&text) => Ok(Roster::UNASSIGNED_ID),
+            false if is_well_formed_id(&text.to_ascii_uppercase()) => Ok(Roster::UNASSIGNED_ID),
             false => Err(()),
         }
         .map_err(|()| {

@@ -6,7 +6,7 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Table, Width};
 
 use crate::record::observed::{Origin, WrongValue};
-use crate::verdict::causes::{Cause, CauseKind};
+use crate::verdict::causes::{CauseKind, Diagnosis};
 use crate::verdict::samples::Sweep;
 
 /// Failures are grouped by this many characters of their text.
@@ -39,12 +39,12 @@ pub struct FailureKind {
 ///
 /// The detail is usually the error in a replica's quoted output. For a wrong answer or a broken test rule, it is
 /// the simulator's description of the failure.
-pub fn group_key(cause: &Cause) -> String {
-    let detail = match CauseKind::of(cause) {
-        CauseKind::Incorrect | CauseKind::Rule => cause.text.clone(),
+pub(crate) fn group_key(cause: &Diagnosis) -> String {
+    let detail = match cause.kind {
+        CauseKind::Incorrect | CauseKind::Rule => cause.text(),
         _ => crate::protocol::stderr::error_line(&cause.quote).unwrap_or_default(),
     };
-    format!("{}: {}", cause.kind, normalize(&detail))
+    format!("{}: {}", cause.kind.name(), normalize(&detail))
 }
 
 /// Returns the facts that tell the causes of wrong values apart: where the value came from, and in which role the
@@ -168,21 +168,17 @@ mod tests {
 
     #[test]
     fn one_cause_is_one_kind_however_much_came_of_it() {
-        let cause = |kind, text: &str, quote: &[&str]| Cause {
-            kind,
-            text: text.to_owned(),
-            hint: false,
-            evidence: Vec::new(),
-            left_out: 0,
+        let cause = |kind, text: &str, quote: &[&str]| Diagnosis {
             quote: quote.iter().map(|it| (*it).to_owned()).collect(),
+            ..Diagnosis::new(kind, text.to_owned())
         };
-        let storm = |text| group_key(&cause("message_storm", text, &[]));
+        let storm = |text| group_key(&cause(CauseKind::MessageStorm, text, &[]));
         assert_eq!(storm("97 % `echo` by all"), storm("3 % `a`, 2 % `b`"));
-        let crash = |text, last| group_key(&cause("crash_at_start", text, &["Traceback:", last]));
+        let crash = |text, last| group_key(&cause(CauseKind::CrashAtStart, text, &["Traceback:", last]));
         let key = "KeyError: '0001'";
         assert_eq!(crash("0003 crashed", key), crash("0000 (2 more too)", key));
         assert_ne!(crash("0003 crashed", key), crash("0003 crashed", "OSError"));
-        let rule = |text| group_key(&cause("rule", text, &[]));
+        let rule = |text| group_key(&cause(CauseKind::Rule, text, &[]));
         assert_ne!(rule("3 gets unanswered"), rule("3 puts unanswered"));
     }
 

@@ -52,8 +52,7 @@ pub fn purpose(config: &Config) -> String {
 /// Returns the complete report of a single run. `output_shown` tells whether the replicas' output was already shown
 /// above.
 pub fn report(report: &Report, output_shown: bool, paint: Paint) -> String {
-    let causes = report.read_diagnoses();
-    checks((report, &causes), Told::All, output_shown, paint) + &verdict((report, &causes), paint)
+    checks((report, &report.causes), Told::All, output_shown, paint) + &verdict((report, &report.causes), paint)
 }
 
 /// The part of a [`report`] above its verdict.
@@ -154,8 +153,7 @@ fn write_failures(text: &mut String, report: &Report, paint: Paint) -> std::fmt:
 fn correctness(report: &Report) -> String {
     let overlooked =
         [(CauseKind::NoRecovery, DID_NOT_RECOVER), (CauseKind::EarlyAnswer, "puts were acknowledged too early")];
-    let found =
-        overlooked.into_iter().filter(|(kind, _)| report.causes.iter().any(|cause| CauseKind::of(cause) == *kind));
+    let found = overlooked.into_iter().filter(|(kind, _)| report.causes.iter().any(|cause| cause.kind == *kind));
     let found: Vec<&str> = found.map(|(_, text)| text).collect();
     match found.is_empty() {
         false => format!("Correct by the course's rules, but {}.", found.join(", and ")),
@@ -463,7 +461,7 @@ fn write_errors(
     };
     let is_shown = |error: &&String| {
         report.evidence.deaths.iter().skip(1).any(|it| it == *error)
-            || report.causes.iter().any(|it| it.text == **error)
+            || report.causes.iter().any(|it| it.text() == **error)
             || incorrect(error)
     };
     let (errors, counters) = (&report.verdict.errors, &report.counters);
@@ -492,7 +490,7 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
             format!("{}: {}", found.name, found.text)
         }
         (None, Some(cause), _) => {
-            format!("{}{}", if cause.hint { "probably: " } else { "" }, reasons::sanitize(&cause.text))
+            format!("{}{}", if cause.hint { "probably: " } else { "" }, reasons::sanitize(&cause.text()))
         }
         (None, None, None) => "the run was not correct".to_owned(),
     };
@@ -502,7 +500,7 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
 /// Explains a failed run: why it failed, when, and which commands show its HTML page and open a debugger. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
 pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
-    why::explanation((report, &report.read_diagnoses()), found, command, Told::All, paint)
+    why::explanation((report, &report.causes), found, command, Told::All, paint)
 }
 
 /// Formats the result line for an interrupted run in a series.
@@ -522,7 +520,7 @@ pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
 /// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
 /// run has passed, its errors follow.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
-    line_of_test(description, (report, &report.read_diagnoses()), Told::All, paint)
+    line_of_test(description, (report, &report.causes), Told::All, paint)
 }
 
 /// Like [`test_line`]. In a terminal of few columns, the grades are shorter, and the description is left out.

@@ -22,10 +22,7 @@ impl Key {
         match cause.main_excerpt().and_then(|at| cause.seen[at].excerpt.as_ref()) {
             _ if matches!(cause.kind, CauseKind::Crash | CauseKind::CrashAtStart) && !cause.quote.is_empty() => {
                 let printed: [_; 2] = stderr::split(&cause.quote).into();
-                Key::Crash(
-                    group_key(&cause.to_cause()),
-                    printed.into_iter().find_map(stderr::location).map(|it| it.line),
-                )
+                Key::Crash(group_key(cause), printed.into_iter().find_map(stderr::location).map(|it| it.line))
             }
             Some(it) => Key::Line(cause.kind, it.file.clone(), it.line),
             None => Key::Text(describe(&cause.text())),

@@ -103,11 +103,16 @@ fn is_command(line: &str) -> bool {
 }
 
 fn unquoted_spaces() -> impl FnMut(char) -> bool {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let (mut quote, mut is_escaped) = (None, false);
     move |letter| {
-        is_quoted ^= letter == '\'' && !is_escaped;
-        is_escaped = letter == '\\' && !is_quoted;
-        letter == ' ' && !is_quoted
+        match quote {
+            _ if is_escaped => {}
+            None if matches!(letter, '\'' | '"') => quote = Some(letter),
+            Some(open) if letter == open => quote = None,
+            _ => {}
+        }
+        is_escaped = letter == '\\' && !is_escaped && quote != Some('\'');
+        letter == ' ' && quote.is_none()
     }
 }
 

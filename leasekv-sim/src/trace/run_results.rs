@@ -13,7 +13,6 @@ use crate::config::Metric;
 use crate::verdict::causes::CauseKind;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use crate::verdict::scoring::Tier;
-use crate::verdict::stored::main_cause;
 use leasekv::text::Lines;
 
 /// The maximum number of runs in all result files together. At this limit, the results take about 5 GB of memory.
@@ -154,7 +153,10 @@ impl RunResults {
         };
         let sweep = &mut self.sweeps[position];
         // A config's runs are summarised together, so they must all have the same command line and settings.
-        if sweep.command != command || sweep.run_mode != run_mode {
+        // Earlier releases quoted the same words differently.
+        let is_same = sweep.command == command
+            || shlex::split(command).is_some_and(|words| Some(words) == shlex::split(&sweep.command));
+        if !is_same || sweep.run_mode != run_mode {
             return Err(format!(
                 "{} was run differently before: `{}`, {} at a time; here `{command}`, {} at a time",
                 line.config, sweep.command, sweep.run_mode.jobs, run_mode.jobs
@@ -195,8 +197,7 @@ fn sample(line: Line) -> Result<Sample, String> {
     let outages = line.outages_ms.into_iter().map(ms).collect::<Result<_, _>>();
     let not_linearizable = line.linearizable == Some(false);
     let violation = line.violation;
-    let causes = line.causes.iter().map(|cause| (cause.kind.as_str(), cause.text.as_str()));
-    let is_correct = line.passed && violation.is_none() && !not_linearizable;
+    let text_of = |kind: CauseKind| line.causes.iter().find(|it| it.kind == kind.name()).map(|it| it.text.clone());
     Ok(Sample {
         seed: line.seed,
         values,
@@ -204,8 +205,10 @@ fn sample(line: Line) -> Result<Sample, String> {
         reachable,
         passed: line.passed,
         incomplete: line.incomplete || !line.warnings.is_empty(),
-        early_answer: line.causes.iter().find(|it| it.kind == CauseKind::EarlyAnswer.name()).map(|it| it.text.clone()),
-        main_cause: main_cause(causes, is_correct, line.excused).unwrap_or_else(|| line.errors.join("; ")),
+        early_answer: text_of(CauseKind::EarlyAnswer),
+        main_cause: line.causes.first().map_or_else(|| line.errors.join("; "), |it| it.text.clone()),
+        has_excuse: line.excused,
+        no_recovery: text_of(CauseKind::NoRecovery),
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),
         doomed: line.doomed,
         request_latency: latency,

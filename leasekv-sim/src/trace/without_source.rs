@@ -34,8 +34,8 @@ pub(crate) fn trace(trace: &Trace) -> Trace {
 
 pub(crate) fn sweeps(sweeps: &[Sweep]) -> Vec<Sweep> {
     let mut sweeps = sweeps.to_vec();
-    for Sample { main_cause, early_answer, .. } in sweeps.iter_mut().flat_map(|it| &mut it.samples) {
-        early_answer.iter_mut().chain([main_cause]).for_each(clear_cause);
+    for Sample { main_cause, early_answer, no_recovery, .. } in sweeps.iter_mut().flat_map(|it| &mut it.samples) {
+        early_answer.iter_mut().chain(no_recovery).chain([main_cause]).for_each(clear_cause);
     }
     sweeps
 }

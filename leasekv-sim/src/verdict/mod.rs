@@ -2,6 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `stored` | the facts that stored results have only as text |
 //! | [`scoring`] | the verdict by the university course's rules, and a grade for each metric |
 //! | `draw` | recognises the draws of requests that no replica can pass |
 //! | [`history_check`] | the linearizability check of the clients' history |
@@ -12,7 +13,6 @@
 //! | [`costs`] | the reasons why a metric missed the best grade |
 //! | [`report`] | a run with all of these results |
 //! | [`samples`] | the results of many runs |
-//! | `stored` | the facts that stored results and released types have only as text |
 //! | [`comparison`] | significant changes compared with earlier runs |
 //! | [`noise`] | statistical tests for differences |
 //!

@@ -12,9 +12,7 @@ use crate::protocol::message::Op;
 use crate::record::timeline::Fault;
 use leasekv::id::Id;
 
-/// The kind of the cause.
-pub(crate) const NO_RECOVERY: &str = CauseKind::NoRecovery.name();
-/// The beginning of its text.
+/// The beginning of the cause's text.
 pub(crate) const DID_NOT_RECOVER: &str = "the cluster did not recover";
 /// The time that a majority needs at least, to elect a leader.
 const ELECTION: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::causes::{self, Cause, Diagnosis, RuleInput};
+use super::causes::{self, Diagnosis, RuleInput};
 use super::draw::Draw;
 use super::history_check::Linearizability;
 use super::recovery;
@@ -39,7 +39,7 @@ pub struct Report {
     /// The verdict by the university course's rules.
     pub verdict: Verdict,
     /// The problems found in the run, with the best explanation first. A run that passed can have some too.
-    pub causes: Vec<Cause>,
+    pub(crate) causes: Vec<Diagnosis>,
     /// Diagnostic data, such as redirects and duplicate answers. `causes` is derived from it.
     pub observed: Observed,
     /// The result of the linearizability check. It does not affect `verdict`, which follows only the university
@@ -53,16 +53,9 @@ pub struct Report {
     pub timeline: Timeline,
 }
 
-/// A report, and the data from which its `causes` are made.
-pub(crate) type Diagnosed = (Report, Vec<Diagnosis>);
-
 impl Report {
     /// Evaluates a finished run: computes its verdict, checks linearizability, and diagnoses any failure.
-    pub fn of(run: RunData) -> Report {
-        Report::with_diagnoses(run).0
-    }
-
-    pub(crate) fn with_diagnoses(mut run: RunData) -> Diagnosed {
+    pub fn of(mut run: RunData) -> Report {
         // The history is not checked if the run was interrupted, or if no request was completed.
         let (linearizability, explanation) = match &run.history {
             Some(history) if run.complete && run.counters.completed > 0 => Linearizability::with_explanation(history),
@@ -93,9 +86,9 @@ impl Report {
             causes::blame_late_puts(&input, run.seed, &run.timeline.requests, &mut causes);
         }
         run.observed.exchange = None;
-        let report = Report {
+        Report {
             verdict,
-            causes: causes.iter().map(Diagnosis::to_cause).collect(),
+            causes,
             observed: run.observed,
             config: run.config,
             seed: run.seed,
@@ -109,13 +102,7 @@ impl Report {
             history: run.history,
             host_delays: run.host_delays,
             timeline: run.timeline,
-        };
-        (report, causes)
-    }
-
-    /// For the public functions, which get nothing but a report.
-    pub(crate) fn read_diagnoses(&self) -> Vec<Diagnosis> {
-        self.causes.iter().map(Cause::to_diagnosis).collect()
+        }
     }
 
     /// Whether the simulation ended the run before its time, for example in a storm or a hang. Such a run is judged,
@@ -152,7 +139,7 @@ impl Report {
     }
 
     /// The main reason why the run failed. `None` if it did not fail, is excused, or was interrupted.
-    pub fn main_cause(&self) -> Option<&Cause> {
+    pub(crate) fn main_cause(&self) -> Option<&Diagnosis> {
         let failed = self.complete && !self.earns_credit();
         self.causes.first().filter(|_| failed)
     }

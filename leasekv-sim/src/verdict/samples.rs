@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::causes::CauseKind;
+use super::causes::{CauseKind, Diagnosis};
 use super::report::Report;
 use super::scoring::{Tier, lost_tiers};
-use super::stored::main_cause;
+use super::stored::is_seen_by_clients;
 use super::violation::{Violation, violation};
 use crate::config::{Config, Metric};
 use crate::record::history::HistoryEvent;
@@ -28,8 +28,11 @@ pub struct Sample {
     /// Whether the run ended before its time, so that its figures cover only a part of the test.
     pub incomplete: bool,
     /// The main problem found in the run, or empty if there was none. For a failed run, this says why it failed.
-    /// A cluster that never recovered then follows in a second line. For any other run, that comes first.
     pub main_cause: String,
+    /// Whether the course's rules fail the run only for its draw, which no replica can pass.
+    pub has_excuse: bool,
+    /// The description of how the cluster never recovered, if it did not.
+    pub no_recovery: Option<String>,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
     /// The description of the puts that were acknowledged before a quorum can have had them, if there were any.
@@ -72,6 +75,7 @@ impl Sample {
     pub fn of(report: &Report, broken: Option<&Violation>) -> Sample {
         let counters = &report.counters;
         let latency = |share| percentile(&counters.request_latencies, share);
+        let text_of = |kind| report.causes.iter().find(|it| it.kind == kind).map(Diagnosis::text);
         Sample {
             seed: report.seed,
             values: report.verdict.values,
@@ -79,18 +83,11 @@ impl Sample {
             reachable: report.verdict.reachable,
             passed: report.passed() && broken.is_none(),
             incomplete: report.ended_early() || !report.complete,
-            main_cause: main_cause(
-                report.causes.iter().map(|cause| (cause.kind, cause.text.as_str())),
-                report.passed_without_violation() && broken.is_none(),
-                report.is_excused() && broken.is_none(),
-            )
-            .unwrap_or_default(),
+            main_cause: report.causes.first().map(Diagnosis::text).unwrap_or_default(),
+            has_excuse: report.is_excused() && broken.is_none(),
+            no_recovery: text_of(CauseKind::NoRecovery),
             violation: violation(report, broken),
-            early_answer: report
-                .causes
-                .iter()
-                .find(|it| CauseKind::of(it) == CauseKind::EarlyAnswer)
-                .map(|it| it.text.clone()),
+            early_answer: text_of(CauseKind::EarlyAnswer),
             doomed: report.evidence.doomed,
             request_latency: latency(0.5)
                 .zip(latency(0.99))
@@ -112,6 +109,8 @@ impl Sample {
             passed: false,
             incomplete: true,
             main_cause: String::new(),
+            has_excuse: false,
+            no_recovery: None,
             violation: Some(format!("a core stopped: {}", message.replace('\n', " "))),
             early_answer: None,
             doomed: 0,
@@ -120,6 +119,18 @@ impl Sample {
             json: None,
             history: None,
         }
+    }
+
+    /// Whether the run has an excuse for not passing, and nothing else is wrong with it.
+    pub(crate) fn is_excused(&self) -> bool {
+        !self.passed && self.violation.is_none() && self.has_excuse
+    }
+
+    /// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients
+    /// saw, the violation's own text has only the raw values.
+    pub fn why(&self) -> &str {
+        let violation = self.violation.as_deref();
+        violation.filter(|text| !is_seen_by_clients(text) || self.main_cause.is_empty()).unwrap_or(&self.main_cause)
     }
 
     /// Whether the run has not passed, and is not excused.

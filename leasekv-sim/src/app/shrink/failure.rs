@@ -25,13 +25,13 @@ impl Failure {
             return Some(Failure { key: broken.promise.to_owned(), time: Some(broken.time) });
         }
         let cause = report.causes.first().filter(|_| !report.earns_credit())?;
-        let kind = cause.kind;
+        let kind = cause.kind.name();
         let wrong_value = report.observed.wrong_value.as_ref().filter(|wrong| wrong.is_first);
         let first_violation = || {
             let violations = crate::trace::compile::violations(report, None);
             violations.iter().map(|it| Duration::from_nanos(it.time_ns)).min()
         };
-        let (key, time) = match (CauseKind::of(cause), wrong_value) {
+        let (key, time) = match (cause.kind, wrong_value) {
             (CauseKind::Crash | CauseKind::CrashAtStart, _) => {
                 let key = format!("{} {}", group_key(cause), place(&cause.quote).unwrap_or_default());
                 (key, cause.time_ns().map(Duration::from_nanos))

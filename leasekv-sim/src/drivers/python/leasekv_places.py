@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import sys
 import time
+import tokenize
 from collections import deque
 from collections.abc import Iterator
 from types import CodeType, FrameType, TracebackType
@@ -71,13 +71,12 @@ def is_idle(kind: type) -> bool:
 
 def read_source(path: str) -> str | None:
     try:
-        with open(os.path.join(_START_DIRECTORY, path), "rb") as file:
-            data = file.read(MAX_SOURCE + 1)
-        coding = re.match(rb"(?:.*\n)??[ \t]*#.*?coding[:=][ \t]*([-\w.]+)", data)
-        text = data.decode(coding[1].decode() if coding else "utf-8-sig", "replace")
-    except (OSError, LookupError):
+        # `importlib.util.decode_source` would import `tokenize` only now, when the program's modules can shadow it.
+        with tokenize.open(os.path.join(_START_DIRECTORY, path)) as file:
+            text = file.read(MAX_SOURCE + 1)
+    except (OSError, SyntaxError, UnicodeError):
         return None
-    return text.replace("\r\n", "\n").replace("\r", "\n") if len(data) <= MAX_SOURCE else None
+    return text if len(text.encode()) <= MAX_SOURCE else None
 
 
 def _is_plain(value: object) -> bool:

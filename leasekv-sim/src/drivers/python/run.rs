@@ -39,7 +39,6 @@ use crate::record::run_data::RunData;
 use crate::record::sight::{Gap, Sight};
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
-use crate::verdict::causes::Diagnosis;
 use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
@@ -112,7 +111,7 @@ pub(crate) enum Look {
     Break(Breakpoint),
 }
 
-/// Like [`run`], and also returns what was seen inside the replicas, and the diagnoses.
+/// Like [`run`], and also returns what was seen inside the replicas.
 pub(crate) fn play(spec: &RunSpec<'_>, look: Look, context: &mut RunContext<'_>) -> Result<Played, Error> {
     let console = match look {
         Look::Break(breakpoint) => Some(Console::new(breakpoint, context).map_err(|error| error.to_string())?),
@@ -128,12 +127,12 @@ pub(crate) fn play(spec: &RunSpec<'_>, look: Look, context: &mut RunContext<'_>)
 
 /// Replays a failed run with its variables watched, and adds what is seen to its sight.
 pub(crate) fn watch(spec: &RunSpec<'_>, played: &mut Played, context: &mut RunContext<'_>) {
-    let until = replay::end(&played.report, played.diagnoses.first(), &played.sight).min(played.repeatable_until);
+    let until = replay::end(&played.report, played.report.causes.first(), &played.sight).min(played.repeatable_until);
     if until.is_zero() {
         return;
     }
     let silent = RunSpec { show_notes: false, show_output: false, ..spec.clone() };
-    let replay = Replay::new(&played.sight, until, played.used).around(played.diagnoses.first());
+    let replay = Replay::new(&played.sight, until, played.used).around(played.report.causes.first());
     let watched = match drive(&silent, Some(replay), None, context, Driver::finish_replay) {
         // Ctrl-C ends a replica that is still starting.
         Ok(Watched::Nothing(_)) | Err(_) if context.signals.stop_requested() => {
@@ -176,7 +175,6 @@ fn drive<'o, T>(
 /// The first play of a run.
 pub(crate) struct Played {
     pub report: Report,
-    pub diagnoses: Vec<Diagnosis>,
     pub recording: Option<Recording>,
     pub sight: Sight,
     /// The replicas' processor time.
@@ -754,7 +752,7 @@ impl<'o> Driver<'o> {
         }
         let used = self.recorder.used;
         let sight = Sight { exchange: ended.observed.exchange.clone(), ..self.recorder.finish() };
-        let (report, diagnoses) = Report::with_diagnoses(ended);
-        Played { report, diagnoses, recording, sight, used, repeatable_until: self.repeatable_until }
+        let report = Report::of(ended);
+        Played { report, recording, sight, used, repeatable_until: self.repeatable_until }
     }
 }

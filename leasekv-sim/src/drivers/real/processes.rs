@@ -32,7 +32,7 @@ use crate::show::terminal::Terminal;
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
 use crate::trace::shorten::{remove_storms, shorten_payload};
-use crate::verdict::report::{Diagnosed, Report};
+use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::simulation::Simulation;
 
@@ -110,7 +110,10 @@ impl fmt::Display for RunError {
 
 impl std::error::Error for RunError {}
 
-/// Runs one test. Returns its report and, if requested, its recording. No replica process outlives the call.
+/// Runs one test. Returns its report and its recording. No replica process outlives the call.
+///
+/// The run cannot be repeated, so messages and output are always recorded. Only `keep_recording` asks for the replicas'
+/// states, because printing them slows the replicas down.
 ///
 /// If the simulator is interrupted or its output is closed, the run ends early with an incomplete report.
 ///
@@ -118,15 +121,6 @@ impl std::error::Error for RunError {}
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
 pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
-    run_diagnosed(spec, context).map(|((report, _), recording)| (report, recording.filter(|_| spec.keep_recording)))
-}
-
-/// Like [`run`], and also returns the diagnoses. The run cannot be repeated, so messages and output are always recorded.
-/// Only `keep_recording` asks for the replicas' states, because printing them slows the replicas down.
-pub(crate) fn run_diagnosed(
-    spec: &RunSpec<'_>,
-    context: &mut RunContext<'_>,
-) -> Result<(Diagnosed, Option<Recording>), RunError> {
     let roster = spec.config.roster();
     let sockets = Sockets::bind(roster.replicas()).map_err(RunError::System)?;
     let ports: Vec<u16> = (0..roster.replicas()).map(|at| sockets.port(at)).collect();
@@ -211,7 +205,7 @@ pub(crate) fn run_diagnosed(
     for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
         replica.printed = printed;
     }
-    Ok((Report::with_diagnoses(ended), recording))
+    Ok((Report::of(ended), recording))
 }
 
 /// The planned restart of a replica.

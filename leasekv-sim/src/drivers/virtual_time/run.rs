@@ -6,7 +6,6 @@ use super::driver::Driver;
 use super::run_spec::RunSpec;
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
-use crate::verdict::causes::Diagnosis;
 use crate::verdict::report::Report;
 use crate::verdict::violation::Violation;
 use leasekv::course::encode::encode_peer_message;
@@ -42,16 +41,11 @@ pub fn run(spec: &RunSpec) -> Run {
     let mut driver = Driver::new(spec);
     driver.play();
     driver.check_full_restart();
-    finish(driver, None).0
+    finish(driver, None)
 }
 
 /// Like [`run`], but a panic in a replica is reported as a violation, so that the events before it can still be shown.
 pub fn run_catching_panics(spec: &RunSpec) -> Run {
-    run_diagnosed(spec).0
-}
-
-/// Like [`run_catching_panics`], and also returns the diagnoses.
-pub(crate) fn run_diagnosed(spec: &RunSpec) -> (Run, Vec<Diagnosis>) {
     let mut driver = Driver::new(spec);
     let played = catch_unwind(AssertUnwindSafe(|| {
         driver.play();
@@ -69,7 +63,7 @@ pub(crate) fn run_diagnosed(spec: &RunSpec) -> (Run, Vec<Diagnosis>) {
     finish(driver, stopped)
 }
 
-fn finish(driver: Driver, stopped: Option<Violation>) -> (Run, Vec<Diagnosis>) {
+fn finish(driver: Driver, stopped: Option<Violation>) -> Run {
     let Driver { mut simulation, checks, transcript, steps, recorder, .. } = driver;
     let snapshots = checks.snapshots();
     let journal = simulation.take_journal();
@@ -80,16 +74,14 @@ fn finish(driver: Driver, stopped: Option<Violation>) -> (Run, Vec<Diagnosis>) {
             to_raw_json(&datagram)
         })
     });
-    let (report, diagnoses) = Report::with_diagnoses(simulation.finish());
-    let run = Run {
-        report,
+    Run {
+        report: Report::of(simulation.finish()),
         recording,
         violation: checks.into_violation().or(stopped),
         transcript: transcript.into_text(),
         steps,
         snapshots,
-    };
-    (run, diagnoses)
+    }
 }
 
 #[cfg(test)]

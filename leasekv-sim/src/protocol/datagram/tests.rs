@@ -70,8 +70,12 @@ fn what_is_wrong_only_where_it_goes_is_a_message_with_a_leader() {
 }
 
 #[test]
-fn an_id_that_only_python_reads_is_valid_and_nobodys() {
-    for id in ["+001", " 1F ", "0x1F", "1_1F", "ffff", "001c", "-001"] {
+fn an_id_in_lower_case_is_valid_and_nobodys() {
+    for id in ["+001", " 1F ", "0x1F", "1_1F", "-001", "\u{663}\u{663}\u{663}1"] {
+        let text = format!(r#"{{"src":"0000","dst":"0001","leader":"{id}","type":"x"}}"#);
+        assert!(parse(&text).is_err_and(|it| it.starts_with("`leader` is not four hexadecimal digits")), "{id}");
+    }
+    for id in ["ffff", "001c"] {
         let text = |src: &str, dst: &str, leader: &str| {
             format!(r#"{{"src":"{src}","dst":"{dst}","leader":"{leader}","type":"x"}}"#)
         };

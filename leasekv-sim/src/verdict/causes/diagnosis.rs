@@ -12,16 +12,19 @@ use leasekv::id::Id;
 
 const MAX_EVIDENCE: usize = 50;
 
-/// A reason why something is wrong with a run. [`Cause`](super::Cause) is its form as text, and explains the fields.
+/// A reason why something is wrong with a run.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Diagnosis {
     pub kind: CauseKind,
     /// What the run proves. Empty if there is only a guess.
     pub fact: String,
     pub guesses: Vec<Guess>,
+    /// Whether it is only a problem that is not known to explain a failure.
     pub hint: bool,
     pub evidence: Vec<Finding>,
+    /// The number of findings that are left out of `evidence` to keep it short.
     pub left_out: u64,
+    /// Lines that a replica printed, such as its last ones before a crash.
     pub quote: Vec<String>,
     /// What was seen inside Python replicas, the most important first.
     pub seen: Vec<Finding>,

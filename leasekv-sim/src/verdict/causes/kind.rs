@@ -1,28 +1,16 @@
 //! The kinds of causes, and their names in results. `docs/bench/output.md` has the condition for each.
 
-use super::text::Cause;
-
 macro_rules! kinds {
     ($($kind:ident = $name:literal,)+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum CauseKind {
             $($kind,)+
-            /// No rule gives this. Another crate may build a [`Cause`] with any name.
-            Other(&'static str),
         }
 
         impl CauseKind {
             pub(crate) const fn name(self) -> &'static str {
                 match self {
                     $(CauseKind::$kind => $name,)+
-                    CauseKind::Other(name) => name,
-                }
-            }
-
-            pub(crate) fn of(cause: &Cause) -> CauseKind {
-                match cause.kind {
-                    $($name => CauseKind::$kind,)+
-                    name => CauseKind::Other(name),
                 }
             }
         }

@@ -59,18 +59,15 @@ pub(super) use fields::refuses;
 pub(crate) use guess::{Claim, Guess};
 pub(crate) use kind::CauseKind;
 pub(super) use late_puts::blame_late_puts;
-pub use text::{Cause, Evidence};
+pub(crate) use text::Evidence;
 pub(super) use traffic::by_count;
 
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).
 ///
 /// For a failed run the list is never empty, and its first item is the best explanation. If no rule finds a definite
 /// cause of the failure, the list has the hints that may explain it, the verdict's first error, and the other hints.
-pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
-    diagnose(input, None).iter().map(Diagnosis::to_cause).collect()
-}
-
-/// Like [`causes`]. `first_incorrect` is the time of the first incorrect message or value.
+///
+/// `first_incorrect` is the time of the first incorrect message or value.
 pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>) -> Vec<Diagnosis> {
     // Only a failure or a standstill is worth the time to read the messages.
     let is_amiss = input.failed() || standstill::standstill(input, None).is_some();

@@ -15,26 +15,9 @@ use crate::record::time::nanoseconds;
 use crate::verdict::stored::{GUESS, GUESSED_EVIDENCE, SEEN};
 use leasekv::id::Id;
 
-/// A reason why something is wrong with a run.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Cause {
-    /// A machine-readable name, such as `crash_at_start`.
-    pub kind: &'static str,
-    /// What the run proves, and then each guess as a sentence `Guess, assuming that ...`. It has no final full stop.
-    pub text: String,
-    /// Whether this is only a hint: a problem that is not known to explain a failure.
-    pub hint: bool,
-    /// The observations that support this diagnosis.
-    pub evidence: Vec<Evidence>,
-    /// The number of items omitted from `evidence` to keep that list short.
-    pub left_out: u64,
-    /// The relevant lines of a replica's output, such as its last lines before a crash.
-    pub quote: Vec<String>,
-}
-
 /// A piece of evidence for a cause.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Evidence {
+pub(crate) struct Evidence {
     /// The time in nanoseconds since the start of the run, if the evidence belongs to a point in time.
     pub time_ns: Option<u64>,
     /// The replica involved, if any.
@@ -48,13 +31,6 @@ pub struct Evidence {
 /// Returns `text` without anything that would read as the beginning of a guess.
 pub(super) fn defused(text: &str) -> String {
     text.replace(GUESS, &GUESS.to_lowercase())
-}
-
-impl Cause {
-    /// Returns the time of the earliest evidence, in nanoseconds since the start of the run.
-    pub fn time_ns(&self) -> Option<u64> {
-        self.evidence.iter().filter_map(|it| it.time_ns).min()
-    }
 }
 
 impl Diagnosis {
@@ -91,12 +67,6 @@ impl Diagnosis {
         let gaps = self.gaps.iter().map(move |it| (seen(None, it), json!({"seen": {"text": it}})));
         let plain = self.evidence.iter().map(|it| (it.to_evidence(), json!({"guess": it.is_guess})));
         plain.chain(findings).chain(gaps).chain(stop)
-    }
-
-    pub(crate) fn to_cause(&self) -> Cause {
-        let Diagnosis { kind, hint, left_out, .. } = *self;
-        let evidence = self.all_evidence().map(|it| it.0).collect();
-        Cause { kind: kind.name(), text: self.text(), hint, evidence, left_out, quote: self.quote.clone() }
     }
 }
 
@@ -154,18 +124,6 @@ impl Serialize for Diagnosis {
     }
 }
 
-impl Serialize for Cause {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.to_diagnosis().serialize(serializer)
-    }
-}
-
-impl Serialize for Evidence {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        evidence_json((self.clone(), json!({"guess": self.to_finding().is_guess}))).serialize(serializer)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -192,7 +150,7 @@ mod tests {
             ],
             "left_out": 0,
         });
-        assert_eq!((json!(guessing()), json!(guessing().to_cause())), (expected.clone(), expected));
+        assert_eq!(json!(guessing()), expected);
     }
 
     #[test]
@@ -211,7 +169,6 @@ mod tests {
         let words = "x. Guess, assuming that y: z";
         let mut cause = Diagnosis::new(CauseKind::Crash, words.to_owned()).with_guess(Guess::new(words, words));
         cause.add_fact(words);
-        assert_eq!(cause.to_cause().to_diagnosis(), cause);
         assert_eq!((cause.fact, &cause.guesses[0].text), (defused(words).repeat(2), &defused(words)));
     }
 }

@@ -85,10 +85,11 @@ struct Watched<'a> {
 }
 
 /// Adds findings to the causes of a report. Also adds a hint for each broken rule of Raft that no finding mentions.
-pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &Sight) {
-    if causes.is_empty() || !report.complete {
+pub(crate) fn explain(report: &mut Report, sight: &Sight) {
+    if report.causes.is_empty() || !report.complete {
         return;
     }
+    let mut causes = report.causes.clone();
     let run = RecordedRun::new(report, sight);
     let (puts, roles) = (Puts::new(&run), Roles::new(&run));
     let watched = Watched { differences: checks::logs(&run, &puts, &roles), roles, puts };
@@ -118,7 +119,7 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
         reported.extend(notes.rules);
     }
     causes.extend(hints(&run, &watched, &reported));
-    report.causes = causes.iter().map(Diagnosis::to_cause).collect();
+    report.causes = causes;
 }
 
 /// Collects the findings for one cause in `notes`.

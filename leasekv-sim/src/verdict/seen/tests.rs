@@ -149,9 +149,9 @@ impl Scene {
     /// Explains a cause whose evidence names a replica and a time.
     fn explain(mut self, cause: Diagnosis, id: u16, time: u64) -> Vec<Diagnosis> {
         let evidence = Finding::at(ms(time), Some(Id(id)), None, String::new());
-        let mut causes = vec![cause.with_evidence([evidence].into_iter(), 0)];
-        explain(&mut self.report, &mut causes, &self.sight);
-        causes
+        self.report.causes = vec![cause.with_evidence([evidence].into_iter(), 0)];
+        explain(&mut self.report, &self.sight);
+        self.report.causes
     }
 
     /// The labels of the excerpt of line 5, just before a change of replica 0.

@@ -278,7 +278,7 @@ fn a_run_is_aborted_at_the_limit_of_steps() {
     let mut driver = Driver::new(&RunSpec::new(course("simple-1"), 1));
     driver.steps = crate::drivers::virtual_time::driver::MAX_STEPS - 10;
     driver.play();
-    let run = finish(driver, None).0;
+    let run = finish(driver, None);
     assert_eq!(run.violation, None);
     assert!(run.aborted().is_some_and(|why| why.contains("step limit")));
 }
