@@ -31,12 +31,12 @@ pub fn decode(bytes: &[u8]) -> Result<&str, String> {
 /// A NUL is valid UTF-8, but belongs in no text file: in a password, for example, nobody could type it.
 fn decode_from_line(first: usize, bytes: &[u8]) -> Result<&str, String> {
     let bytes = strip_bom(bytes);
-    let refusal = |at: usize| {
+    let refusal = |at: usize, cause: &str| {
         let line = first + bytes[..at].iter().filter(|&&byte| byte == b'\n').count();
-        format!("line {line}: not UTF-8; save the file as UTF-8")
+        format!("line {line}: {cause}; save the file as UTF-8")
     };
-    let text = str::from_utf8(bytes).map_err(|error| refusal(error.valid_up_to()))?;
-    text.find('\0').map_or(Ok(text), |at| Err(refusal(at)))
+    let text = str::from_utf8(bytes).map_err(|error| refusal(error.valid_up_to(), "not UTF-8"))?;
+    text.find('\0').map_or(Ok(text), |at| Err(refusal(at, "it has a NUL byte")))
 }
 
 /// Removes the byte order mark from the beginning of a file, if there is one.
@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn another_encoding_is_refused() {
-        let wrong = "line 1: not UTF-8; save the file as UTF-8";
-        for text in ["\u{feff}{1}\n", "{1}\n"] {
+        for (text, cause) in [("\u{feff}{1}\n", "not UTF-8"), ("{1}\n", "it has a NUL byte")] {
+            let wrong = format!("line 1: {cause}; save the file as UTF-8");
             for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
                 let bytes = utf16(text, bytes);
                 assert_eq!(decode(&bytes).unwrap_err(), wrong);

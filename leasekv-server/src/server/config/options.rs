@@ -291,7 +291,7 @@ mod tests {
         let utf16: Vec<u8> = "\u{feff}id = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (bytes, expected) in [
             (&utf16[..], "a.conf: line 1: not UTF-8; save the file as UTF-8"),
-            (&utf16[2..], "a.conf: line 1: not UTF-8; save the file as UTF-8"),
+            (&utf16[2..], "a.conf: line 1: it has a NUL byte; save the file as UTF-8"),
             (b"id = 1\n# f\xfcr", "a.conf: line 2: not UTF-8; save the file as UTF-8"),
         ] {
             let problem = GivenOptions::default().parse_file("a.conf", bytes);
