@@ -20,11 +20,13 @@
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
 //! | [`launcher`] | `./run cluster`: starts several servers on this machine and shows their status | yes |
+//! | [`command_line`] | the subcommands and options of the program | yes |
 //!
 //! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.
 
 mod budget;
 pub mod buffer;
+pub mod command_line;
 pub mod launcher;
 mod line_limit;
 pub mod member;

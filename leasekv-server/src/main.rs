@@ -1,7 +1,6 @@
 //! The program `leasekv-server`. `leasekv-server --data DIR` runs a server, and `leasekv-server cluster` starts several
 //! servers on this machine.
 
-use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io::{BufReader, ErrorKind, StdoutLock, Write};
 use std::os::fd::AsFd;
@@ -13,16 +12,14 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use leasekv::text::printable;
+use leasekv_server::command_line::arguments::{Backups, Client, Command, CommandLine, MemberCommand, MemberOptions};
+use leasekv_server::command_line::{manuals, parsing};
 use leasekv_server::launcher;
 use leasekv_server::server::backup::reading::{self, Flaw, Summary};
-use leasekv_server::server::config::command_line::{self, Arguments, Invocation};
 use leasekv_server::server::config::fatal::Fatal;
-use leasekv_server::server::config::manuals;
-use leasekv_server::server::config::options::{GivenOptions, SKIP_ENTRY};
+use leasekv_server::server::config::options::GivenOptions;
 use leasekv_server::server::config::safeguards::Safeguards;
-use leasekv_server::server::config::settings::{
-    ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices, read_seconds,
-};
+use leasekv_server::server::config::settings::{Purpose, Settings};
 use leasekv_server::server::config::users::UsersFile;
 use leasekv_server::server::event_loop;
 use leasekv_server::server::process::{logging, service};
@@ -40,56 +37,45 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
-    let mut arguments: Vec<String> =
-        std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
-    if arguments.first().is_some_and(|first| first == "cluster") {
-        return launcher::main(arguments.split_off(1));
-    }
-    match command_line::parse(&arguments) {
-        Ok(Invocation::Print(text)) => print(&text),
-        Ok(Invocation::Server(arguments)) => server(arguments),
-        Ok(Invocation::Member(arguments)) => member(arguments).unwrap_or_else(|problem| complain(&problem, 2)),
-        Ok(Invocation::Import(arguments)) => import(arguments).unwrap_or_else(|problem| complain(&problem, 2)),
-        Ok(Invocation::WriteManuals(directory)) => match manuals::write(&directory) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => complain(&format!("cannot write the manuals to {directory:?}: {error}"), 2),
-        },
-        Err(problem) => complain(&problem, 2),
-    }
+    let arguments = Vec::from_iter(std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()));
+    let CommandLine { command, config, given, backups, write_manuals } = match parsing::parse(&arguments) {
+        Ok(line) => line,
+        Err(error) => error.exit(),
+    };
+    let done = match (command, write_manuals) {
+        (Some(Command::Status { client, json }), _) => status(client, json),
+        (Some(Command::Member { options, command }), _) => member(options, &command),
+        (Some(Command::Import { source, client, options }), _) => import(&source, client, &options),
+        (Some(Command::Cluster(options)), _) => Ok(launcher::main(options)),
+        (None, Some(directory)) => manuals::write(&directory)
+            .map(|()| ExitCode::SUCCESS)
+            .map_err(|error| format!("cannot write the manuals to {directory:?}: {error}")),
+        (None, None) if backups.dump || backups.list_writes || backups.check_backup.is_some() => {
+            backup(&config, given, backups)
+        }
+        (None, None) => return serve(&config, given),
+    };
+    done.unwrap_or_else(|problem| complain(&problem, 2))
 }
 
-/// Runs a server, `--dump`, `--list-writes` or `--check-backup`.
-fn server(arguments: Arguments) -> ExitCode {
-    let is_tool = arguments.own.keys().any(|name| *name != "config");
-    let task = read(arguments);
-    if !matches!(task, Ok(Task::Serve(..))) {
-        end_on_signals();
-    }
-    let (settings, safeguards, users, warnings) = match task {
-        Ok(Task::CheckBackup(file)) => return check_backup(&file),
-        Ok(Task::Dump { settings, from, timeout }) => return print_backup(|to| dump(&settings, from, timeout, to)),
-        Ok(Task::DumpUntil { settings, until }) => return print_backup(|to| dump::from_history(&settings, &until, to)),
-        Ok(Task::ListWrites { settings, since, until }) => {
-            return status(history::list_writes(
-                &settings,
-                since.as_deref(),
-                until.as_deref(),
-                std::io::stdout().lock(),
-            ));
-        }
-        Ok(Task::Serve(settings, safeguards, users, warnings)) => (settings, safeguards, users, warnings),
-        Err(fatal) if is_tool => return complain(&fatal.to_string(), 2),
-        Err(fatal) => return complain(&fatal.to_string(), service::exit_status(&fatal)),
+/// Runs a server.
+fn serve(config: &[String], mut given: GivenOptions) -> ExitCode {
+    let fail = |fatal: Fatal| complain(&fatal.to_string(), service::exit_status(&fatal));
+    let read = read_config_file(config, &mut given).and_then(|()| {
+        let (warnings, safeguards) = (given.warnings(), Safeguards::take(&mut given)?);
+        let users = UsersFile::take(&mut given)?;
+        Ok((Settings::from_options(given, |name| std::env::var_os(name), Purpose::Serve)?, safeguards, users, warnings))
+    });
+    let (settings, safeguards, users, warnings) = match read {
+        Ok(read) => read,
+        Err(fatal) => return fail(fatal),
     };
     let _log = logging::start();
     purge_in_background();
     for warning in warnings {
         log::warn!("{warning}");
     }
-    match event_loop::run_server(settings, safeguards, users) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(fatal) => complain(&fatal.to_string(), service::exit_status(&fatal)),
-    }
+    event_loop::run_server(settings, safeguards, users).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
 /// Returns free memory to the system on a thread of its own. By default, the allocator does that while it serves an
@@ -114,126 +100,50 @@ fn end_on_signals() {
     }
 }
 
-/// What the command line asks for.
-enum Task {
-    /// With the warnings on its options.
-    Serve(Settings, Safeguards, Option<UsersFile>, Vec<String>),
-    Dump {
-        settings: Settings,
-        from: DumpSource,
-        timeout: Duration,
-    },
-    DumpUntil {
-        settings: Settings,
-        until: String,
-    },
-    ListWrites {
-        settings: Settings,
-        since: Option<String>,
-        until: Option<String>,
-    },
-    CheckBackup(String),
-}
-
-/// Whose keys a `--dump` without `--until` asks for.
-enum DumpSource {
-    /// Those of the cluster with the members in `--at`.
-    Members(Vec<String>),
-    /// Those of the cluster in the config file.
-    Config,
-    /// The command line asks for the directory's keys, even if they are out of date.
-    Directory,
-}
-
-/// Chooses the task, and reads the settings that it needs.
-fn read(mut arguments: Arguments) -> Result<Task, Fatal> {
-    read_config_file(&mut arguments)?;
-    let Arguments { mut given, own: found, .. } = arguments;
-    if ["list-writes", "since", "until"].iter().any(|name| found.contains_key(name)) {
-        return Ok(read_history_task(given, &found)?);
+/// Runs `--dump`, `--list-writes` or `--check-backup`.
+fn backup(config: &[String], mut given: GivenOptions, options: Backups) -> Result<ExitCode, String> {
+    let Backups { at, user, timeout, since, until, .. } = options;
+    if let Some(file) = options.check_backup {
+        end_on_signals();
+        read_config_file(config, &mut given)?;
+        return Ok(check_backup(&file));
     }
-    match (found.get("check-backup"), found.contains_key("dump")) {
-        (Some(_), true) => {
-            Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned().into())
-        }
-        (Some(file), false) => Ok(Task::CheckBackup(file.clone())),
-        (None, true) => {
-            let is_remote = found.contains_key("at");
-            if is_remote && found.contains_key(SKIP_ENTRY.name) {
-                return Err("--skip-entry cannot be used with --at: it reads the directory --data".to_owned().into());
-            }
-            let wants_files = given.is_on_command_line("data") || found.contains_key(SKIP_ENTRY.name);
-            let settings = read_settings(given, &found, if is_remote { Purpose::Client } else { Purpose::Dump })?;
-            let from = match (is_remote, wants_files) {
-                (true, _) => DumpSource::Members(read_at(&found, &settings)?),
-                (false, true) => DumpSource::Directory,
-                (false, false) => DumpSource::Config,
-            };
-            Ok(Task::Dump { settings, from, timeout: read_timeout(&found, &dump::TIMEOUT.as_secs().to_string())? })
-        }
-        (None, false) => match ["at", "user", "timeout"].into_iter().find(|name| found.contains_key(name)) {
-            Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`").into()),
-            None => {
-                let (warnings, safeguards) = (given.warnings(), Safeguards::take(&mut given)?);
-                let users = UsersFile::take(&mut given)?;
-                Ok(Task::Serve(read_settings(given, &found, Purpose::Serve)?, safeguards, users, warnings))
-            }
-        },
+    // These ask for the directory's keys, even if they are out of date.
+    let wants_files = given.is_on_command_line("data") || !options.skip_entry.is_empty();
+    let purpose = if at.is_empty() { Purpose::Dump } else { Purpose::Client };
+    let mut settings = start_tool(config, given, user.as_deref(), purpose)?;
+    settings.skipped_entries = options.skip_entry.into_iter().flatten().collect();
+    let timeout = timeout.unwrap_or(dump::TIMEOUT);
+    if options.list_writes {
+        history::list_writes(&settings, since.as_deref(), until.as_deref(), std::io::stdout().lock())?;
+    } else if let Some(until) = until {
+        print_backup(|to| dump::from_history(&settings, &until, to))?;
+    } else if at.is_empty() {
+        warn_of_failed_replay(&settings);
+        let from = if wants_files { dump::from_member } else { dump::from_config };
+        print_backup(|to| from(&settings, timeout, to))?;
+    } else {
+        print_backup(|to| dump::from_cluster(at.concat(), &settings, timeout, to))?;
     }
-}
-
-/// Like [`read`], for the tasks that read a member's history.
-fn read_history_task(given: GivenOptions, found: &BTreeMap<&str, String>) -> Result<Task, String> {
-    let (since, until) = (found.get("since").cloned(), found.get("until").cloned());
-    let settings = |option: &str, conflicts: &[&str]| match conflicts.iter().find(|name| found.contains_key(*name)) {
-        Some(&"at") => Err(format!("--{option} cannot be used with --at: it reads the directory --data of a member")),
-        Some(name) => Err(format!("--{option} cannot be used with --{name}")),
-        None => Ok(read_settings(given, found, Purpose::Dump)?),
-    };
-    if found.contains_key("list-writes") {
-        let settings = settings("list-writes", &["dump", "check-backup", "at", "timeout", SKIP_ENTRY.name])?;
-        return Ok(Task::ListWrites { settings, since, until });
-    }
-    match (since, until) {
-        (Some(_), _) => Err("--since works only with --list-writes".to_owned()),
-        (None, Some(until)) if found.contains_key("dump") => {
-            Ok(Task::DumpUntil { settings: settings("until", &["check-backup", "at"])?, until })
-        }
-        (None, _) => Err("--until works only with --dump or --list-writes".to_owned()),
-    }
-}
-
-/// Runs `--dump`.
-fn dump(settings: &Settings, from: DumpSource, timeout: Duration, to: impl Write) -> Result<(), String> {
-    let from_member = match from {
-        DumpSource::Members(at) => return dump::from_cluster(at, settings, timeout, to),
-        DumpSource::Config => dump::from_config,
-        DumpSource::Directory => dump::from_member,
-    };
-    warn_of_failed_replay(settings);
-    from_member(settings, timeout, to)
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Lets `write` print a backup. If stdout is a regular file, other users lose their permissions on it first, and the
 /// command succeeds only once the file is on the disk: some file systems report a lack of space only then.
-fn print_backup(write: impl FnOnce(StdoutLock<'static>) -> Result<(), String>) -> ExitCode {
+fn print_backup(write: impl FnOnce(StdoutLock<'static>) -> Result<(), String>) -> Result<(), String> {
     let file = std::io::stdout().as_fd().try_clone_to_owned().map(File::from).ok();
     let regular = file.and_then(|file| Some((file.metadata().ok().filter(|it| it.is_file())?, file)));
     if let Some((metadata, file)) = &regular {
         // This fails if the file is another user's, or if its file system has no modes. The backup matters more.
         let _ = file.set_permissions(Permissions::from_mode(metadata.permissions().mode() & 0o7770));
     }
-    status(write(std::io::stdout().lock()).and_then(|()| match regular.map(|(_, file)| file.sync_data()) {
+    write(std::io::stdout().lock())?;
+    match regular.map(|(_, file)| file.sync_data()) {
         Some(Err(error)) if !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
             Err(format!("cannot write the keys: {error}"))
         }
         _ => Ok(()),
-    }))
-}
-
-/// The exit status of a task that reads keys or writes. Prints its error, if any.
-fn status(done: Result<(), String>) -> ExitCode {
-    done.map_or_else(|problem| complain(&problem, 2), |()| ExitCode::SUCCESS)
+    }
 }
 
 /// Runs `--check-backup`.
@@ -262,22 +172,21 @@ fn check_backup(file: &str) -> ExitCode {
     }
 }
 
-/// Checks the options, including `--user` and `--skip-entry` in `found`.
-fn read_settings(given: GivenOptions, found: &BTreeMap<&str, String>, purpose: Purpose) -> Result<Settings, Fatal> {
+/// Prepares the process for a tool, and reads its settings. `user` is the value of `--user`.
+fn start_tool(
+    config: &[String],
+    mut given: GivenOptions,
+    user: Option<&str>,
+    purpose: Purpose,
+) -> Result<Settings, String> {
+    end_on_signals();
+    read_config_file(config, &mut given)?;
     let mut settings = Settings::from_options(given, |name| std::env::var_os(name), purpose)?;
-    // A server has these in its log.
-    for warning in settings.password_warnings().filter(|_| purpose != Purpose::Serve) {
+    for warning in settings.password_warnings() {
         let _ = writeln!(std::io::stderr(), "leasekv-server: {warning}");
     }
-    if let Some(user) = found.get("user") {
+    if let Some(user) = user {
         settings.log_in_as(user)?;
-    }
-    if let Some(indices) = found.get(SKIP_ENTRY.name) {
-        if purpose != Purpose::Dump {
-            return Err("--skip-entry works only with --dump and `member recover`".to_owned().into());
-        }
-        settings.skipped_entries = read_indices(indices)
-            .ok_or(format!("--skip-entry {indices:?}: expected the index of an entry, at least 1"))?;
     }
     Ok(settings)
 }
@@ -289,117 +198,99 @@ fn warn_of_failed_replay(settings: &Settings) {
     }
 }
 
-/// Adds the options from the file that `--config` names, if any.
-fn read_config_file(arguments: &mut Arguments) -> Result<(), Fatal> {
-    let Some(file) = arguments.own.get("config") else {
+/// Adds the options from the file that `--config` names, if any. The Docker image passes that option, and its users may
+/// name the same file again.
+fn read_config_file(config: &[String], given: &mut GivenOptions) -> Result<(), Fatal> {
+    let Some(file) = config.first() else {
         return Ok(());
     };
+    if config.iter().any(|other| other != file) {
+        let problem = "--config is given twice. The Docker image passes --config /etc/leasekv/server.conf, so mount your file there";
+        return Err(problem.to_owned().into());
+    }
     let text =
         std::fs::read(file).map_err(|error| Fatal::of_option(format!("--config {}", printable(file)), &error))?;
-    Ok(arguments.given.parse_file(file, &text)?)
+    Ok(given.parse_file(file, &text)?)
 }
 
-/// Runs `leasekv-server member` or `status`. An error means that the arguments cannot be used.
-fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
-    end_on_signals();
-    read_config_file(&mut arguments)?;
-    let Arguments { given, own: found, operands } = arguments;
-    let command: Vec<&str> = operands.iter().map(String::as_str).collect();
-    let settings = |purpose| read_settings(given, &found, purpose);
-    let done = if command == ["recover"] {
-        if found.contains_key("at") {
-            return Err(
-                "--at cannot be used with `member recover`: it works on the directory in --data, not on a running server"
-                    .to_owned(),
-            );
+/// Runs `leasekv-server status`.
+fn status(client: Client, is_json: bool) -> Result<ExitCode, String> {
+    let settings = start_tool(&client.config, client.given, client.user.as_deref(), Purpose::Client)?;
+    let timeout = client.timeout.unwrap_or(Duration::from_secs(5));
+    let report = status::ask(at_or_all(&client.at, &settings), &settings, timeout)?;
+    print(&if is_json { report.json() } else { report.table() });
+    Ok(ExitCode::from(report.exit_status()))
+}
+
+/// Runs `leasekv-server member`. An error means that the arguments cannot be used.
+fn member(options: MemberOptions, command: &MemberCommand) -> Result<ExitCode, String> {
+    let MemberOptions { client, force, skip_entry } = options;
+    let is_recovery = *command == MemberCommand::Recover;
+    if is_recovery && !client.at.is_empty() {
+        return Err(
+            "--at cannot be used with `member recover`: it works on the directory in --data, not on a running server"
+                .to_owned(),
+        );
+    }
+    if !is_recovery && (force || !skip_entry.is_empty()) {
+        return Err(format!("--{} works only with `member recover`", if force { "force" } else { "skip-entry" }));
+    }
+    let purpose = if is_recovery { Purpose::Dump } else { Purpose::Client };
+    let mut settings = start_tool(&client.config, client.given, client.user.as_deref(), purpose)?;
+    (settings.is_forced, settings.skipped_entries) = (force, skip_entry.into_iter().flatten().collect());
+    let timeout = client.timeout.unwrap_or(Duration::from_secs(600));
+    let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {}", printable(reason)));
+    let submit = |at, request: &[&str]| members::asking::submit(at, request, &settings, timeout, report);
+    // A change goes only to the local server, because an outdated config file must not lead it to another cluster.
+    let (own, all) = (at_or_own(&client.at, &settings), at_or_all(&client.at, &settings));
+    Ok(conclude(match command {
+        MemberCommand::List => submit(all, &["LIST"]),
+        MemberCommand::Add { new } => submit(own, &["ADD", new]),
+        MemberCommand::Remove { old } => submit(own, &["REMOVE", old]),
+        MemberCommand::Replace { old, new } => submit(own, &["REPLACE", old, new]),
+        MemberCommand::Transfer { to: Some(to) } => submit(own, &["TRANSFER", to]),
+        MemberCommand::Transfer { to: None } => submit(own, &["TRANSFER"]),
+        MemberCommand::Verify => match members::verifying::verify(all, &settings, timeout, report) {
+            Ok(verdict) => {
+                print(&verdict.text);
+                return Ok(ExitCode::from(u8::from(!verdict.are_equal)));
+            }
+            Err(problem) => Err(problem),
+        },
+        MemberCommand::Recover => {
+            warn_of_failed_replay(&settings);
+            members::recovery::recover(&settings)
         }
-        let mut settings = settings(Purpose::Dump)?;
-        settings.is_forced = found.contains_key("force");
-        warn_of_failed_replay(&settings);
-        members::recovery::recover(&settings)
-    } else if found.contains_key("force") {
-        return Err("--force works only with `member recover`".to_owned());
-    } else if command == ["status"] {
-        let settings = settings(Purpose::Client)?;
-        let report = status::ask(read_all_members(&found, &settings)?, &settings, read_timeout(&found, "5")?)?;
-        print(&if found.contains_key("json") { report.json() } else { report.table() });
-        return Ok(ExitCode::from(report.exit_status()));
-    } else {
-        let (request, settings) = (member_request(&command)?, settings(Purpose::Client)?);
-        // An outdated config file must not lead a change to another cluster.
-        let find = if matches!(command[..], ["list" | "verify"]) { read_all_members } else { read_at };
-        let (at, timeout) = (find(&found, &settings)?, read_timeout(&found, "600")?);
-        let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {}", printable(reason)));
-        if command == ["verify"] {
-            return Ok(match members::verifying::verify(at, &settings, timeout, report) {
-                Ok(verdict) => {
-                    print(&verdict.text);
-                    ExitCode::from(u8::from(!verdict.are_equal))
-                }
-                Err(problem) => complain(&problem, 1),
-            });
-        }
-        members::asking::submit(at, &request, &settings, timeout, report)
-    };
-    Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
+    }))
 }
 
 /// Runs `leasekv-server import`. An error means that the arguments cannot be used.
-fn import(mut arguments: Arguments) -> Result<ExitCode, String> {
-    end_on_signals();
-    read_config_file(&mut arguments)?;
-    let Arguments { given, own: found, operands } = arguments;
-    let settings = read_settings(given, &found, Purpose::Client)?;
-    let destination = Destination { at: read_at(&found, &settings)?, timeout: read_timeout(&found, "120")?, settings };
-    let done = import::run(&operands[0], &found, &destination)?;
-    Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
+fn import(source: &str, client: Client, options: &import::Options) -> Result<ExitCode, String> {
+    let settings = start_tool(&client.config, client.given, client.user.as_deref(), Purpose::Client)?;
+    let timeout = client.timeout.unwrap_or(Duration::from_secs(120));
+    let destination = Destination { at: at_or_own(&client.at, &settings), timeout, settings };
+    import::run(source, options, &destination).map(conclude)
 }
 
 /// Returns the addresses in `--at`, or else that of the server at `--listen`.
-fn read_at(found: &BTreeMap<&str, String>, settings: &Settings) -> Result<Vec<String>, String> {
-    match found.get("at") {
-        // A URL is not shown, because it may contain a password.
-        Some(at) if at.contains("://") => Err(format!("--at: expected {ADDRESSES}, not a URL")),
-        Some(at) => read_addresses(at).ok_or(format!("--at {at:?}: expected {ADDRESSES}")),
-        None => Ok(vec![remote::own_address(settings.listen).to_string()]),
-    }
+fn at_or_own(at: &[Vec<String>], settings: &Settings) -> Vec<String> {
+    if at.is_empty() { vec![remote::own_address(settings.listen).to_string()] } else { at.concat() }
 }
 
-/// Like [`read_at`], but without `--at` it adds the other members that the options name.
-fn read_all_members(found: &BTreeMap<&str, String>, settings: &Settings) -> Result<Vec<String>, String> {
-    let mut at = read_at(found, settings)?;
-    if !found.contains_key("at") {
-        let own = at[0].clone();
+/// Like [`at_or_own`], but without `--at` it adds the other members that the options name.
+fn at_or_all(at: &[Vec<String>], settings: &Settings) -> Vec<String> {
+    let mut addresses = at_or_own(at, settings);
+    if at.is_empty() {
+        let own = addresses[0].clone();
         let named = settings.members.iter().chain(settings.peers.values()).chain(&settings.join);
-        at.extend(named.filter(|address| **address != own).cloned());
+        addresses.extend(named.filter(|address| **address != own).cloned());
     }
-    Ok(at)
+    addresses
 }
 
-fn read_timeout(found: &BTreeMap<&str, String>, default: &str) -> Result<Duration, String> {
-    let seconds = found.get("timeout").map_or(default, String::as_str);
-    read_seconds(seconds).ok_or(format!("--timeout {seconds:?}: expected a time above 0, such as 30, 30s or 5m"))
-}
-
-/// Validates the arguments of `leasekv-server member`, and turns them into a request for the server.
-fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
-    let id = |text| {
-        read_id(text).map(|_| text).ok_or(format!("{text:?}: expected a member's ID, as `member list` shows it"))
-    };
-    let id_or_address = |text| match read_address(text) {
-        Some(_) => Ok(text),
-        None => id(text).map_err(|problem| format!("{problem}, or HOST:PORT")),
-    };
-    match *command {
-        ["list"] => Ok(vec!["LIST"]),
-        ["verify"] => Ok(Vec::new()),
-        ["transfer"] => Ok(vec!["TRANSFER"]),
-        ["transfer", to] => Ok(vec!["TRANSFER", id(to)?]),
-        ["add", new] => Ok(vec!["ADD", id_or_address(new)?]),
-        ["remove", old] => Ok(vec!["REMOVE", id(old)?]),
-        ["replace", old, new] => Ok(vec!["REPLACE", id(old)?, id_or_address(new)?]),
-        _ => Err(command_line::member_usage_error(command.first().copied())),
-    }
+/// Prints the summary of a tool or the reason for its failure, and returns the exit status.
+fn conclude(done: Result<String, String>) -> ExitCode {
+    done.map_or_else(|problem| complain(&problem, 1), |text| print(&text))
 }
 
 /// Prints a text to stdout. Write errors are ignored, because the reader may have closed the pipe.

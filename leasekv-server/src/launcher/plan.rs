@@ -4,8 +4,25 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::path::PathBuf;
 
-use crate::server::config::command_line;
-use crate::server::config::options::shown;
+use clap::{Args, value_parser};
+
+/// The comments of the fields are the texts of `--help`.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// The number of servers, 1 to 9
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=9), default_value_t = 3)]
+    replicas: u16,
+    /// The port of the first server; the others get the next ports [default: the first free ports from 7001]
+    #[arg(long, value_parser = value_parser!(u16).range(1..=65_000))]
+    port: Option<u16>,
+    /// The first server's standalone port, for clients without cluster support; the others get the next ports [default:
+    /// the first free ports from 6381; with --port, any free ones]
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..=65_000))]
+    standalone_port: Option<u16>,
+    /// Store the servers' data in this directory, and keep it [default: a temporary directory]
+    #[arg(long, value_name = "DIR")]
+    keep: Option<String>,
+}
 
 /// The servers that `./run cluster` starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,30 +36,14 @@ pub struct Plan {
     pub kept: Option<PathBuf>,
 }
 
-pub fn help() -> String {
-    command_line::cluster_help()
-}
-
 impl Plan {
-    /// Reads the command line. Chooses free ports if no port is given.
+    /// Chooses free ports if no port is given.
     ///
     /// # Errors
     ///
-    /// An error message: an option is unknown, or its value or a port cannot be used.
-    pub fn read(arguments: Vec<String>) -> Result<Plan, String> {
-        let given = command_line::parse_cluster(&arguments)?.own;
-        let number = |name: &str, range: std::ops::RangeInclusive<u16>| {
-            let Some(value) = given.get(name) else {
-                return Ok(None);
-            };
-            let number = value.parse().ok().filter(|number| range.contains(number));
-            let (first, last) = (range.start(), range.end());
-            number
-                .map(Some)
-                .ok_or_else(|| format!("--{name} {}: expected a number from {first} to {last}", shown(value)))
-        };
-        let count = number("replicas", 1..=9)?.unwrap_or(3);
-        let (port, standalone_port) = (number("port", 1..=65_000)?, number("standalone-port", 1..=65_000)?);
+    /// An error message: a port cannot be used.
+    pub fn read(options: Options) -> Result<Plan, String> {
+        let Options { replicas: count, port, standalone_port, keep } = options;
         let mut ports = Ports { count, reserved: Vec::new() };
         let addresses = port.map(|port| ports.named("port", port)).transpose()?;
         let standalone_addresses = standalone_port.map(|port| ports.named("standalone-port", port)).transpose()?;
@@ -53,7 +54,7 @@ impl Plan {
             .or_else(|| if port.is_none() { ports.first_free(6_381..6_990) } else { None })
             .or_else(|| ports.any())
             .ok_or("no ports are free; choose some with --standalone-port")?;
-        Ok(Plan { addresses, standalone_addresses, kept: given.get("keep").map(PathBuf::from) })
+        Ok(Plan { addresses, standalone_addresses, kept: keep.map(PathBuf::from) })
     }
 }
 
@@ -99,7 +100,9 @@ mod tests {
     use super::*;
 
     fn plan(line: &str) -> Result<Plan, String> {
-        Plan::read(line.split_whitespace().map(str::to_owned).collect())
+        let command = Options::augment_args(clap::Command::new("cluster").no_binary_name(true));
+        let matches = command.try_get_matches_from(line.split_whitespace()).expect(line);
+        Plan::read(clap::FromArgMatches::from_arg_matches(&matches).expect(line))
     }
 
     #[test]
@@ -124,7 +127,5 @@ mod tests {
         let port = taken.local_addr().expect("it has one").port().min(65_000);
         let problem = plan(&format!("--replicas 1 --port {port}")).expect_err("in use");
         assert!(problem.contains(&format!("127.0.0.1:{port} is in use")), "{problem}");
-        let problem = plan("--replicas 10").expect_err("too many");
-        assert_eq!(problem, "--replicas 10: expected a number from 1 to 9");
     }
 }

@@ -13,20 +13,15 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use super::plan::{self, Plan};
 use super::processes::{self, Server};
 use super::server_info::ServerInfo;
-use crate::server::config::command_line;
 use crate::server::process::machine::MemoryLimits;
 use leasekv::text::printable;
 
 /// The time between two updates of the status lines.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs `./run cluster` with these arguments, and returns its exit status.
-pub fn main(arguments: Vec<String>) -> ExitCode {
-    if command_line::asks_for_help(&arguments) {
-        print(&plan::help());
-        return ExitCode::SUCCESS;
-    }
-    let done = Plan::read(arguments).and_then(|plan| run(&plan));
+/// Runs `./run cluster` with these options, and returns its exit status.
+pub fn main(options: plan::Options) -> ExitCode {
+    let done = Plan::read(options).and_then(|plan| run(&plan));
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {

@@ -3,9 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`fatal`] | the error that makes a server exit |
-//! | [`options`] | the options, and the format of the config file |
-//! | [`command_line`] | the command line, `--help` and `--version` |
-//! | [`manuals`] | the man page and the shell completions |
+//! | [`options`] | the options, on the command line and in the config file |
 //! | `values` | parses addresses, sizes and times |
 //! | `files` | in-memory copies of files, for reloads |
 //! | `password` | passwords and their files |
@@ -18,11 +16,9 @@
 //! | [`users`] | reads the file with named users |
 
 mod addresses;
-pub mod command_line;
 pub mod fatal;
 pub(crate) mod files;
 mod limits;
-pub mod manuals;
 pub mod options;
 pub(crate) mod password;
 mod reading;

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+
 use super::values::{read_bytes, read_duration};
 use leasekv::text;
 
@@ -21,18 +23,13 @@ pub struct OptionSpec {
 }
 
 impl OptionSpec {
-    /// If the option may be repeated on the command line, the text with which its values are joined. Only lists and
-    /// patterns may be repeated. A pattern can contain a comma, but no argument can contain a null byte.
-    pub(super) fn separator(&self) -> Option<&'static str> {
-        match self.value {
-            "PATTERN" => Some("\0"),
-            list if list.ends_with(",...") || self.name == SKIP_ENTRY.name => Some(","),
-            _ => None,
-        }
+    /// Whether the value is a list. Only such an option may be repeated on the command line.
+    fn is_list(&self) -> bool {
+        self.value.ends_with(",...")
     }
 }
 
-pub(super) const fn option(name: &'static str, value: &'static str, help: &'static str) -> OptionSpec {
+const fn option(name: &'static str, value: &'static str, help: &'static str) -> OptionSpec {
     OptionSpec { name, value, help }
 }
 
@@ -74,20 +71,69 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("end-with-parent", "", "Stop when the parent process exits (Linux)"),
 ];
 
-/// `--skip-entry`, which both `--dump` and `member recover` accept. It may be repeated, and its values are joined with
-/// commas.
-pub const SKIP_ENTRY: OptionSpec = option(
-    "skip-entry",
-    "INDEX",
-    "With --dump or `member recover`: drop the requests in this entry of the log; may be repeated",
-);
+/// The headings in `--help`, with their options.
+#[rustfmt::skip]
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Server", &["data", "listen-standalone", "listen", "http", "end-with-parent"]),
+    ("Cluster", &["members", "advertise", "join", "learner", "id", "peers", "cluster", "reads", "hold-version"]),
+    ("Security", &["password-file", "second-password-file", "standalone-password-file", "users-file", "reload-on-change", "insecure", "tls-cert", "tls-key", "tls-ca"]),
+    ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome", "refuse-flush"]),
+    ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve", "keep-history", "max-history"]),
+];
 
 /// The options that the user has set, as a map from name to `(value, origin)`. Error messages use the origin to say
 /// where the option was set.
 #[derive(Debug, Default)]
 pub struct GivenOptions(BTreeMap<&'static str, (String, String)>);
 
+/// The values remain text here, so that those of the command line and of the config file are checked by the same code.
+impl Args for GivenOptions {
+    fn augment_args(command: Command) -> Command {
+        command.args(GROUPS.iter().flat_map(|(heading, names)| {
+            names.iter().flat_map(|name| SERVER_OPTIONS.iter().find(|it| it.name == *name)).map(|option| {
+                let argument = Arg::new(option.name).long(option.name).help(option.help).help_heading(*heading);
+                match option.value {
+                    "" => argument.action(ArgAction::SetTrue),
+                    value if option.is_list() => argument.value_name(value).action(ArgAction::Append),
+                    value => argument.value_name(value),
+                }
+            })
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        GivenOptions::augment_args(command)
+    }
+}
+
+impl FromArgMatches for GivenOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<GivenOptions, clap::Error> {
+        let given = SERVER_OPTIONS.iter().filter_map(|&OptionSpec { name, value, .. }| {
+            let value = match value {
+                "" => matches.get_flag(name).then(|| "yes".to_owned())?,
+                _ => Vec::from_iter(matches.get_many(name)?.map(String::as_str)).join(","),
+            };
+            Some((name, (value, format!("--{name}"))))
+        });
+        Ok(GivenOptions(given.collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.extend(GivenOptions::from_arg_matches(matches)?.0);
+        Ok(())
+    }
+}
+
 impl GivenOptions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds the options of another part of the command line. Fails if both parts have the same one.
+    pub(crate) fn add(&mut self, other: GivenOptions) -> Result<(), String> {
+        other.0.into_iter().try_for_each(|(name, (value, origin))| self.insert(name, value, origin))
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
@@ -131,15 +177,14 @@ impl GivenOptions {
                 format!(
                     "{origin}: unknown option {}{}",
                     shown(name),
-                    suggestion(name, "", SERVER_OPTIONS.iter().map(|it| it.name))
-                        .unwrap_or_else(|| redis_advice(name).to_owned())
+                    suggestion(name).unwrap_or_else(|| redis_advice(name).to_owned())
                 )
             })?;
             let origin = format!("{origin}: {name}");
             let value = without_comment(value.trim()).ok_or_else(|| {
                 format!("{origin} {}: a quoted value must end with its closing quote", shown(value.trim()))
             })?;
-            in_file.insert(spec, value.to_owned(), origin)?;
+            in_file.insert(spec.name, value.to_owned(), origin)?;
         }
         for (name, given) in in_file.0 {
             self.0.entry(name).or_insert(given);
@@ -147,10 +192,10 @@ impl GivenOptions {
         Ok(())
     }
 
-    pub(super) fn insert(&mut self, spec: &OptionSpec, value: String, origin: String) -> Result<(), String> {
-        match self.0.insert(spec.name, (value, origin)) {
+    fn insert(&mut self, name: &'static str, value: String, origin: String) -> Result<(), String> {
+        match self.0.insert(name, (value, origin)) {
             None => Ok(()),
-            Some(_) => Err(format!("{} is given twice", self.0[spec.name].1)),
+            Some(_) => Err(format!("{} is given twice", self.0[name].1)),
         }
     }
 
@@ -207,16 +252,17 @@ impl GivenOptions {
     }
 }
 
-/// Returns a "did you mean" hint with the `known` name that is closest to a mistyped one, prefixed with `dashes`.
+/// Returns a "did you mean" hint with the option that is closest to a mistyped one.
 /// Returns `None` if no name is close. A name is close if its edit distance from `typed` is at most a quarter of its
 /// length, or if the user typed at least four characters and the name starts with them.
-pub(super) fn suggestion<'a>(typed: &str, dashes: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+fn suggestion(typed: &str) -> Option<String> {
+    let known = SERVER_OPTIONS.iter().map(|it| it.name);
     let typed = typed.trim_start_matches('-').to_lowercase().replace('_', "-");
     let near =
         known.filter(|name| typed.len() <= 2 * name.len()).map(|name| (strsim::osa_distance(&typed, name), name));
     let is_near =
         |(edits, name): &(usize, &str)| *edits <= name.len() / 4 || typed.len() > 3 && name.starts_with(&typed);
-    near.filter(is_near).min().map(|(_, name)| format!("; did you mean {dashes}{name}?"))
+    near.filter(is_near).min().map(|(_, name)| format!("; did you mean {name}?"))
 }
 
 /// Returns the end of an error message, if `name` is one of Redis' settings for passwords.
@@ -256,8 +302,13 @@ fn without_comment(text: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn given(arguments: &[&str]) -> Result<GivenOptions, String> {
-        crate::server::config::command_line::given(arguments.iter().map(|&argument| argument.to_owned()))
+    impl GivenOptions {
+        /// The options on a command line.
+        pub(crate) fn of(line: &str) -> GivenOptions {
+            let command = GivenOptions::augment_args(Command::new("server").no_binary_name(true));
+            GivenOptions::from_arg_matches(&command.try_get_matches_from(line.split_whitespace()).expect(line))
+                .expect(line)
+        }
     }
 
     fn text(value: &str) -> Option<String> {
@@ -266,7 +317,7 @@ mod tests {
 
     #[test]
     fn the_command_line_counts_before_the_file() {
-        let mut given = given(&["--id", "2", "--data=a=b", "--insecure"]).expect("valid");
+        let mut given = GivenOptions::of("--id 2 --data=a=b --insecure");
         let file = "# a comment\n\n id = 3\nhttp = 127.0.0.1:80\n";
         given.parse_file("a.conf", file.as_bytes()).expect("valid");
         assert_eq!(["id", "http", "listen"].map(|name| given.is_on_command_line(name)), [true, false, false]);
@@ -310,18 +361,7 @@ mod tests {
 
     #[test]
     fn each_mistake_is_named_with_its_place() {
-        let cases: [(&[&str], &str); 6] = [
-            (&["7001"], "unexpected argument 7001; see --help"),
-            (&["--port", "1"], "unknown option --port; see --help"),
-            (&["--id"], "--id needs an ID"),
-            (&["--insecure=no"], "--insecure takes no value"),
-            (&["--id", "1", "--id", "2"], "--id is given twice"),
-            (&["-i"], "unknown option -i; see --help"),
-        ];
-        for (arguments, expected) in cases {
-            assert_eq!(given(arguments).expect_err("a mistake"), expected);
-        }
-        let mut given = given(&["--id", "x"]).expect("each has a value");
+        let mut given = GivenOptions::of("--id x");
         let cases = [
             ("id = 1\nid 2", "a.conf:2: expected OPTION = VALUE, but found no = after id"),
             ("secret", "a.conf:1: expected OPTION = VALUE"),

@@ -118,8 +118,7 @@ mod tests {
     use leasekv::id::Id;
 
     fn read(line: &str, password: Option<&str>) -> Result<Settings, String> {
-        let given = crate::server::config::command_line::given(line.split_whitespace().map(str::to_owned))?;
-        Settings::read(given, |_| password.map(OsString::from), Purpose::Serve)
+        Settings::read(GivenOptions::of(line), |_| password.map(OsString::from), Purpose::Serve)
     }
 
     #[test]
@@ -201,7 +200,7 @@ mod tests {
         assert_eq!(millis(""), 20_000);
         assert_eq!(millis("--max-request-time 0.25"), 250);
         for value in ["0", "-1", "1e-30", "1e30", "nan", "inf", "12d", "5x"] {
-            let problem = time(&format!("--max-request-time {value}")).expect_err(value);
+            let problem = time(&format!("--max-request-time={value}")).expect_err(value);
             assert!(problem.contains("expected seconds above 0"), "{problem}");
         }
     }

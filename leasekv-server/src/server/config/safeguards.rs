@@ -80,8 +80,7 @@ mod tests {
             ("--keep-history 24", None),
             ("--reads local", None),
         ] {
-            let mut given =
-                crate::server::config::command_line::given(line.split_whitespace().map(str::to_owned)).expect(line);
+            let mut given = GivenOptions::of(line);
             let parts = |it: Safeguards| {
                 (it.retention.time.as_secs(), it.retention.max_bytes, it.refuses_flush, it.has_quorum_reads)
             };

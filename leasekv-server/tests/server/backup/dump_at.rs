@@ -129,9 +129,6 @@ fn a_dump_from_elsewhere_needs_only_the_password_and_the_authority() {
         (format!("--dump --at {at} --tls-ca {ca}"), "needs its password"),
         (format!("--dump --at {at} --password-file {password}"), "--tls-ca FILE is needed"),
         (format!("--dump --at {} {secrets}", cluster.standalone_address(0)), "use the address of --listen"),
-        (format!("--dump --at redis://:secret@{at}"), "not a URL"),
-        (format!("--dump --at {at} --skip-entry 1"), "cannot be used with --at"),
-        (format!("--at {at}"), "--at works only with --dump"),
     ] {
         let said = run_with_status(&mut command(PROGRAM, &line), 2);
         assert!(said.contains(expected) && said.lines().count() == 1, "{line}: {said}");

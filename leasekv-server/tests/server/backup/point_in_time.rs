@@ -176,10 +176,10 @@ fn a_moment_that_is_not_covered_is_refused_with_those_that_are() {
         ("--dump --until 2999-01-01T00:00Z", "does not cover"),
         ("--dump --until 2030-01-01T00:00", "has no zone"),
         ("--dump --until 3 --skip-entry 3", "the backup ends with entry 2"),
-        ("--dump --until 3 --at 127.0.0.1:1", "cannot be used with --at"),
-        ("--dump --since 3", "only with --list-writes"),
-        ("--until 3", "only with --dump or --list-writes"),
-        ("--list-writes --dump", "cannot be used with --dump"),
+        ("--dump --until 3 --at 127.0.0.1:1", "cannot be used with '--at"),
+        ("--dump --since 3", "cannot be used with '--since"),
+        ("--until 3", "<--dump|--list-writes>"),
+        ("--list-writes --dump", "cannot be used with '--dump"),
         ("--list-writes --since 5 --until 3", "is later than"),
     ] {
         let said = refused(&data, &line.split(' ').collect::<Vec<_>>());

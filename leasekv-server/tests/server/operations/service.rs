@@ -101,7 +101,7 @@ fn only_a_start_that_may_still_succeed_asks_for_another_attempt() {
     for (options, status, said) in [
         (&*waiting, 2, "in use"),
         (&format!("--data d --http {taken}"), 2, "in use"),
-        ("--data d --maxmemory 1gb", 2, "did you mean --max-memory?"),
+        ("--data d --maxmemory 1gb", 2, "a similar argument exists: '--max-memory'"),
         ("--config file", 2, "did you mean max-memory?"),
         ("--data d --reads fast", 2, "expected lease or quorum"),
         ("--data ~/kv", 2, "give the full path"),

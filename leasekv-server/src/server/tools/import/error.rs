@@ -81,7 +81,7 @@ mod tests {
             ("database=3", "empty the target's database 3, delete the key leasekv:import in its database 0"),
             ("database=3 into=5", "empty the target's database 5, delete the key leasekv:import in its database 5"),
         ] {
-            let selection = Selection::read(&options(given)).expect(given);
+            let selection = options(given).selection;
             assert_has(&NextStep::StartOver.after("lost").with_line("more").unfinished(&selection).problem, expected);
         }
     }

@@ -22,7 +22,8 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `url` | parses the URL of a source |
-//! | `selection` | reads the options that choose keys and databases |
+//! | `selection` | the options that choose keys and databases |
+//! | `options` | the other options of the command line |
 //! | [`origin`] | reads the options for a source |
 //! | `error` | why an import has ended, and the next step |
 //! | `report` | prints the progress, and names the keys that are lost or differ |
@@ -68,6 +69,7 @@ mod link;
 mod mirror;
 mod open_value;
 mod operator;
+mod options;
 pub mod origin;
 mod ownership;
 mod pace;
@@ -89,38 +91,33 @@ mod url;
 mod verdict;
 mod writer;
 
-use std::collections::BTreeMap;
-
 use error::Error;
 use eviction::SuspectedLoss;
 use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
+pub use options::Options;
 use origin::Origin;
 use report::Report;
 pub use restoring::BackupFile;
 use restoring::restore;
-use selection::{NOTHING_SELECTED, Selection};
+use selection::NOTHING_SELECTED;
 use source::Source;
 pub use target::Destination;
 use tracking::Tracking;
 use writer::Writer;
 
-/// Runs `import` with its operand `source` and the parsed options in `found`. The inner result is the import's summary,
+/// Runs `import` with its operand `source`. The inner result is the import's summary,
 /// or the reason why the import failed.
 ///
 /// # Errors
 ///
 /// An error message, if an option or a file cannot be used.
-pub fn run(
-    source: &str,
-    found: &BTreeMap<&str, String>,
-    destination: &Destination,
-) -> Result<Result<String, String>, String> {
-    Ok(match Origin::read(source, found)? {
+pub fn run(source: &str, options: &Options, destination: &Destination) -> Result<Result<String, String>, String> {
+    Ok(match Origin::read(source, options)? {
         Some(origin) => from_server(&origin, destination),
         None => {
-            let mut selection = Selection::read(found)?;
+            let mut selection = options.selection.clone();
             selection.into = selection.into.or(selection.database);
             restore(BackupFile::open(source)?, &selection, destination).map_err(|error| error.problem)
         }

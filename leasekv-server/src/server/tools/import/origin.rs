@@ -1,13 +1,13 @@
 //! Reads the options of `import` that describe the *source*, the running Redis whose keys are copied: its URL, its
 //! password and its TLS files.
 
-use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
 
+use super::options::Options;
 use super::selection::Selection;
 use super::url::Url;
 use crate::server::config::password::white_space_warning;
@@ -29,16 +29,14 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Reads the URL, and the options of `import` by name. Returns `None` if `source` names a file.
+    /// Reads the URL, and the files that the options name. Returns `None` if `source` names a file.
     ///
     /// # Errors
     ///
     /// An error message without the URL, which may contain a password.
-    pub fn read(source: &str, options: &BTreeMap<&str, String>) -> Result<Option<Origin>, String> {
-        let path = |name: &str| options.get(name).map(Path::new);
+    pub fn read(source: &str, options: &Options) -> Result<Option<Origin>, String> {
         if !source.contains("://") && Path::new(source).exists() || source == "-" {
-            return match options.keys().find(|name| name.starts_with("source-") || ["follow", "exclude"].contains(name))
-            {
+            return match options.first_for_url() {
                 Some(name) => Err(format!("--{name} works only with a URL, not with a file")),
                 None => Ok(None),
             };
@@ -47,7 +45,10 @@ impl Origin {
             let shown = if source.contains('@') { "the source" } else { source };
             return Err(format!("{shown}: there is no such file, and a URL must begin with redis:// or rediss://"));
         }
-        let password = match path("source-password-file") {
+        let [password_file, trusted, chain, key] =
+            [&options.source_password_file, &options.source_ca, &options.source_cert, &options.source_key]
+                .map(|it| it.as_deref().map(Path::new));
+        let password = match password_file {
             Some(file) => {
                 let bytes = std::fs::read(file).map_err(|error| error.to_string());
                 let line = bytes.and_then(|bytes| Ok(text::decode(&bytes)?.trim_end_matches(['\r', '\n']).into()));
@@ -59,28 +60,25 @@ impl Origin {
             }),
         };
         let password = password.filter(|it: &Vec<u8>| !it.is_empty());
-        let origin = options.get("source-password-file").map(|file| format!("--source-password-file {file}"));
+        let origin = password_file.map(|file| format!("--source-password-file {}", file.display()));
         let origin = text::printable(origin.as_deref().unwrap_or(PASSWORD_VARIABLE));
         let shown = password.as_deref().map(String::from_utf8_lossy);
         if let Some(warning) = shown.and_then(|it| white_space_warning(&origin, 1, &it)) {
             logging::write(format!("leasekv-server: {warning}\n").as_bytes());
         }
         let url = Url::parse(source, password)?;
-        let tls = match (url.has_tls, path("source-ca"), path("source-cert"), path("source-key")) {
-            (false, None, None, None) => None,
+        let tls = match (url.has_tls, trusted, chain.zip(key)) {
+            (false, None, None) => None,
             (false, ..) => {
                 return Err("--source-ca, --source-cert and --source-key need a URL with rediss://".to_owned());
             }
-            (true, trusted, chain, key) if chain.is_some() == key.is_some() => {
-                Some(tls::foreign_config(trusted, chain.zip(key))?)
-            }
-            (true, ..) => return Err("--source-cert and --source-key must be given together".to_owned()),
+            (true, trusted, identity) => Some(tls::foreign_config(trusted, identity)?),
         };
-        let selection = Selection::read(options)?;
+        let selection = options.selection.clone();
         if selection.existing.is_some() {
             return Err("--existing works only with a backup, not with a URL".to_owned());
         }
-        Ok(Some(Origin { url, tls, selection, is_followed: options.contains_key("follow") }))
+        Ok(Some(Origin { url, tls, selection, is_followed: options.follow }))
     }
 
     /// Identifies the source and the selected keys. The cluster stores this text during the import, and an interrupted
@@ -109,8 +107,6 @@ mod tests {
             ("redis://h", "follow exclude=a", "Ok(true)"),
             ("redis://h", "existing=keep", "works only with a backup"),
             ("redis://h", "source-ca=a", "need a URL with rediss://"),
-            ("rediss://h", "source-cert=a", "must be given together"),
-            ("rediss://h", "source-key=a", "must be given together"),
         ] {
             assert_has(&format!("{:?}", Origin::read(source, &options(given)).map(|it| it.is_some())), expected);
         }
@@ -121,7 +117,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, "secret\r\n").expect("it is written");
         let mut given = options("database=3 match=a");
-        given.insert("source-password-file", file.path().display().to_string());
+        given.source_password_file = Some(file.path().display().to_string());
         let origin = Origin::read("redis://u@h/5", &given).expect("it is valid").expect("it is a URL");
         assert_eq!(origin.name(), "database 3 at h:6379, with --match \"a\"");
         assert_eq!(origin.url.password, Some(b"secret".to_vec()));

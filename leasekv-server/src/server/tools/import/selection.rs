@@ -2,8 +2,9 @@
 //!
 //! The *source* is the Redis or backup that is copied, and the *target* is the cluster that receives the keys.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
+
+use clap::{Args, ValueEnum};
 
 use crate::redis::database::DATABASES;
 use crate::redis::glob;
@@ -16,53 +17,38 @@ pub(super) const MARKER: &str = "leasekv:import";
 pub(super) const NOTHING_SELECTED: &str = "the source has keys, but the options select none of them. Nothing was imported. Check them against what is left out";
 
 /// What happens to a key that exists in both the backup and the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Existing {
     Keep,
     Replace,
 }
 
 /// The keys to import, and their destination. By default, all keys are copied, and keep their database numbers.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct Selection {
-    /// The source's only database to copy.
+    /// Copy only this database; the cluster's other databases need not be empty
+    #[arg(long, value_name = "N", value_parser = database)]
     pub database: Option<usize>,
-    /// The target's database for those keys, from `--into`. It also holds the marker.
+    /// With --database: copy into this database of the cluster; clients can keep using the other databases
+    #[arg(long, value_name = "N", value_parser = database, requires = "database")]
     pub into: Option<usize>,
-    /// The patterns of `--match`. If there are any, a key must match one of them.
+    /// Copy only the keys that match this pattern, as in SCAN; may be repeated
+    #[arg(long = "match", value_name = "PATTERN")]
     pub patterns: Vec<String>,
-    /// The patterns of `--exclude`. They may change when an import is continued.
+    /// Leave out the keys of a running server that match this pattern; may be repeated
+    #[arg(long = "exclude", value_name = "PATTERN")]
     pub excluded: Vec<String>,
-    /// The value of `--existing`. Without that option, the target's databases must be empty.
+    /// Restore a backup into databases that are not empty; keep or replace each key that already exists
+    #[arg(long, value_name = "keep|replace", ignore_case = true, hide_possible_values = true)]
     pub existing: Option<Existing>,
 }
 
-impl Selection {
-    /// Reads the options of `import` by name.
-    pub(super) fn read(options: &BTreeMap<&str, String>) -> Result<Selection, String> {
-        let [database, into] = ["database", "into"].map(|name| {
-            let number = options.get(name).map(|text| {
-                let number = text.parse().ok().filter(|number| *number < DATABASES);
-                number.ok_or(format!("--{name} {text:?}: expected a number from 0 to {}", DATABASES - 1))
-            });
-            number.transpose()
-        });
-        let (database, into) = (database?, into?);
-        if into.is_some() && database.is_none() {
-            return Err("--into needs --database N, the database that the keys come from; usually 0".to_owned());
-        }
-        let existing = match options.get("existing") {
-            None => None,
-            Some(text) if text.eq_ignore_ascii_case("keep") => Some(Existing::Keep),
-            Some(text) if text.eq_ignore_ascii_case("replace") => Some(Existing::Replace),
-            Some(text) => return Err(format!("--existing {text:?}: expected keep or replace")),
-        };
-        // The command line parser joins the values of these options with NUL bytes, if they are repeated.
-        let [patterns, excluded] = ["match", "exclude"]
-            .map(|name| options.get(name).into_iter().flat_map(|all| all.split('\0')).map(str::to_owned).collect());
-        Ok(Selection { database, into, patterns, excluded, existing })
-    }
+fn database(text: &str) -> Result<usize, String> {
+    let number = text.parse().ok().filter(|number| *number < DATABASES);
+    number.ok_or_else(|| format!("expected a number from 0 to {}", DATABASES - 1))
+}
 
+impl Selection {
     /// Whether no option but `--exclude` is given.
     pub(super) fn has_no_option_but_exclude(&self) -> bool {
         self.has_no_database_or_match() && self.existing.is_none()
@@ -130,10 +116,10 @@ fn matches_any(patterns: &[String], key: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::options;
+    use crate::server::tools::import::test_servers::{options, try_options};
 
     fn read(text: &str) -> Selection {
-        Selection::read(&options(text)).expect(text)
+        options(text).selection
     }
 
     #[test]
@@ -143,7 +129,7 @@ mod tests {
             ("database=1 into=1", "s"),
             ("database=1 into=0", "s, with --into 0"),
             ("match=a*", "s, with --match \"a*\""),
-            ("match=a\0b", "s, with --match \"a\" --match \"b\""),
+            ("match=a match=b", "s, with --match \"a\" --match \"b\""),
             ("existing=KEEP", "s, with --existing keep"),
             ("database=1 into=2 match=b existing=replace", "s, with --into 2 --match \"b\" --existing replace"),
         ] {
@@ -156,9 +142,9 @@ mod tests {
         let places = ["", "database=15", "database=1 into=15"].map(read).map(|it| (it.scope(), it.marker_database()));
         assert_eq!(places, [(0..16, 0), (15..16, 0), (15..16, 15)]);
         for given in ["database=16", "database=-1", "database=0 into=16", "into=1", "existing=merge"] {
-            assert!(Selection::read(&options(given)).is_err(), "{given}");
+            assert!(try_options(given).is_err(), "{given}");
         }
-        let selection = read("match=a*\0c exclude=ab*\0ac");
+        let selection = read("match=a* match=c exclude=ab* exclude=ac");
         assert_eq!(
             ["a", "abc", "ac", "acd", "b", "c"].map(|it| selection.matches(it.as_bytes())),
             [true, false, false, true, false, true]

@@ -862,7 +862,7 @@ impl<'a> Source<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{Scripted, assert_has, info, printed};
+    use crate::server::tools::import::test_servers::{Scripted, assert_has, info, options, printed};
 
     const MIB: usize = 1 << 20;
 
@@ -932,7 +932,7 @@ mod tests {
     fn the_login_has_the_user_of_the_url() {
         for (login, expected) in [(":p", "0: AUTH p"), ("default:p", "0: AUTH p"), ("u:p", "0: AUTH u p")] {
             let server = Scripted::new("AUTH => -WRONGPASS secret");
-            let origin = Origin::read(&format!("redis://{login}@{}", server.address), &BTreeMap::new());
+            let origin = Origin::read(&format!("redis://{login}@{}", server.address), &options(""));
             let error =
                 Source::open(&origin.expect("it is valid").expect("a URL"), Duration::MAX, &Report::new()).err();
             assert_has(&format!("{error:?}"), "does not accept the user name & !secret");

@@ -1,7 +1,6 @@
 //! For tests: a server that replies as it is told, and a short notation for replies and options.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -78,9 +77,16 @@ pub(super) fn info(lines: &str) -> Value {
 }
 
 /// Reads options such as `database=1 follow`.
-pub(super) fn options(text: &str) -> BTreeMap<&str, String> {
-    let pairs = text.split_whitespace().map(|it| it.split_once('=').unwrap_or((it, "")));
-    pairs.map(|(name, value)| (name, value.to_owned())).collect()
+pub(super) fn try_options(text: &str) -> Result<super::Options, clap::Error> {
+    use clap::{Args, FromArgMatches};
+    let command = super::Options::augment_args(clap::Command::new("import").no_binary_name(true));
+    super::Options::from_arg_matches(
+        &command.try_get_matches_from(text.split_whitespace().map(|it| format!("--{it}")))?,
+    )
+}
+
+pub(super) fn options(text: &str) -> super::Options {
+    try_options(text).expect(text)
 }
 
 pub(crate) struct Scripted {

@@ -161,7 +161,7 @@ fn keys_go_to_the_selected_databases_or_are_named() {
         ("", "15: DBSIZE => :1", "", "<> & has 1 key already. Nothing & !--existing"),
         ("", "", "match=x*", "<> & left out: the keys outside --match \"x*\" & failed & select none & !not finished"),
         ("0: DBSIZE => :0; 0: SCAN => [0 []]", "", "match=x*", "<> & imported 0 keys"),
-        ("", FILLED, "match=x*\0k", "<0: MSET k v> & outside --match \"x*\" --match \"k\"; both sides are equal"),
+        ("", FILLED, "match=x* match=k", "<0: MSET k v> & outside --match \"x*\" --match \"k\"; both sides are equal"),
         (written, FILLED, "exclude=x*", "left out: the keys that match --exclude \"x*\"; both sides are equal"),
         ("INFO k => db0:keys=1", "", "database=2", "<> & left out: database 0\n & failed & select none"),
         ("INFO => -NOPERM no", "", "database=2", "<> & left out: database 0\n & failed & select none"),

@@ -8,7 +8,8 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-use super::command_line::{self, PROGRAM, Scope};
+use super::arguments::PROGRAM;
+use super::parsing::definition;
 
 const FILES: &str = "\
 Files:
@@ -43,13 +44,26 @@ fn bash_completions() -> Vec<u8> {
 
 fn completions(shell: Shell, name: &str) -> Vec<u8> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut command_line::program(Scope::Documented), name, &mut script);
+    clap_complete::generate(shell, &mut without_hidden(&definition()), name, &mut script);
     script
+}
+
+/// Copies a command without its hidden options, which clap_complete would offer.
+fn without_hidden(command: &Command) -> Command {
+    Command::new(&*command.get_name().to_owned().leak())
+        .about(command.get_about().cloned().unwrap_or_default())
+        .disable_help_flag(true)
+        .disable_help_subcommand(true)
+        .version("")
+        .disable_version_flag(true)
+        .args(command.get_arguments().filter(|it| !it.is_hide_set()))
+        .groups(command.get_groups().filter(|it| it.get_id() == "history"))
+        .subcommands(command.get_subcommands().map(without_hidden))
 }
 
 /// One page for the whole program, with a section for each of `status`, `member`, `import` and `cluster`.
 fn man_page() -> io::Result<Vec<u8>> {
-    let program = command_line::program(Scope::Documented);
+    let program = definition();
     let mut page = Vec::new();
     let man = Man::new(program.clone()).title(PROGRAM.to_uppercase()).date(env!("CARGO_PKG_VERSION")).source(PROGRAM);
     man.render_title(&mut page)?;
