@@ -63,6 +63,5 @@ mod versions;
 
 pub use metadata::{INITIAL_MEMBERS, Metadata};
 pub use peer::LinkState;
-pub(crate) use problem::OF_ANOTHER_CLUSTER;
 pub use problem::{Problem, REJOIN, refusal_message};
 pub use state::Peers;

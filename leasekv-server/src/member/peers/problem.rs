@@ -8,9 +8,8 @@ use leasekv::id::Id;
 /// The instructions for rejoining a server as a new member, without risking the only good copy of the data.
 pub const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`. With --members, a start without the directory is enough";
 
-/// The part of the message of [`Problem::Stranger`] that the `status` tool matches. Earlier releases use the same text,
-/// so it must not change.
-pub(crate) const OF_ANOTHER_CLUSTER: &str = "belongs to another cluster";
+/// The part of the message of [`Problem::Stranger`] that 0.11.0's `status` matches, so it must not change.
+const OF_ANOTHER_CLUSTER: &str = "belongs to another cluster";
 
 /// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

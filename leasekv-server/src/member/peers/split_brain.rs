@@ -63,8 +63,8 @@ pub(crate) const STOPPED_REPLY: &str =
 /// The message of [`Stop::Rejected`] omits the text on purpose. The peer that has rejected the member is still running,
 /// so the member's cluster may still serve, and the single server must stop.
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
-/// The part of the message of [`Stop::ForgotPeer`] that the `status` tool matches.
-pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
+/// The part of the message of [`Stop::ForgotPeer`] that 0.11.0's `status` matches.
+const REMEMBERS_ANOTHER: &str = "remembers another directory";
 /// The field of `INFO replication` that shows [`Evidence::unchecked`].
 pub(crate) const UNCHECKED_FIELD: &str = "split_brain_warning";
 

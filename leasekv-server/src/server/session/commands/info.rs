@@ -9,12 +9,16 @@
 
 use std::fmt::{self, Display, Write};
 
+use super::members::{self, ListedMember, MemberState};
 use super::{cluster, sentinel, standalone, versions};
-use crate::member::peers::split_brain::UNCHECKED_FIELD;
+use crate::member::peers::Problem;
+use crate::member::peers::handshake::Refusal;
+use crate::member::peers::split_brain::{ServingState, Stop, UNCHECKED_FIELD};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::config::password::Position;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
+use crate::server::process::node::Node;
 use crate::server::process::tls::Tls;
 use crate::server::session::client::Client;
 use crate::server::session::connections::SlotKind;
@@ -361,5 +365,26 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         };
         to.add("follower_lag_entries", list(|lag| lag.entries.into()));
         to.add("follower_lag_ms", list(|lag| lag.time.as_millis()));
+    }
+    if !is_standalone {
+        membership(node, to);
+    }
+}
+
+/// The fields from which `status` learns whether there is a majority, and whether servers belong to one cluster.
+fn membership(node: &Node, to: &mut Lines) {
+    for (number, ListedMember { id, address, role, state }) in members::listed(node).enumerate() {
+        let reachable = u8::from(state != MemberState::Unreachable);
+        let working = u8::from(matches!(state, MemberState::UpToDate | MemberState::CatchingUp));
+        to.add(
+            format_args!("member{number}"),
+            format_args!("id={id},address={address},role={role},reachable={reachable},working={working}"),
+        );
+    }
+    if matches!(node.peers.problem(node.now()), Some(Problem::Stranger(_) | Problem::Refused(_, Refusal::Stranger))) {
+        to.add("peer_in_other_cluster", 1);
+    }
+    if matches!(node.serving_state, ServingState::Stopped(Stop::ForgotPeer(_))) {
+        to.add("peer_knows_other_directory", 1);
     }
 }

@@ -321,16 +321,33 @@ fn check_connectivity(address: &str, shared: &Shared) -> Result<(), String> {
     }
 }
 
-/// Builds the table that `member list` prints.
-fn list(node: &Node) -> String {
+/// A member's state, as this server sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MemberState {
+    UpToDate,
+    CatchingUp,
+    Unreachable,
+    DiskHangs,
+    FilesRemoved,
+    CutOff,
+    NoLeader,
+}
+
+/// A row of `member list`.
+#[derive(Debug)]
+pub(super) struct ListedMember<'a> {
+    pub id: Id,
+    pub address: &'a str,
+    pub role: &'static str,
+    pub state: MemberState,
+}
+
+/// All members that this server knows, in the order of their IDs.
+pub(super) fn listed(node: &Node) -> impl Iterator<Item = ListedMember<'_>> {
     let member = &node.member;
-    let (members, ids) = (member.members(), ids(node));
-    let address = |id| node.address(id).unwrap_or("-");
-    let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
-    let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");
     let is_cut_off = !node.peers.reaches_majority() || member.is_leader() && !node.has_working_leader();
-    for id in ids {
-        let role = match members.is_voter(id) {
+    ids(node).into_iter().map(move |id| {
+        let role = match member.members().is_voter(id) {
             true if member.leader() == Some(id) => "leader",
             true => "follower",
             false => "learner",
@@ -338,16 +355,35 @@ fn list(node: &Node) -> String {
         let has_all_committed = |(other, index)| other == id && index >= member.commit_index();
         let is_in_touch = id == member.id() || node.peers.is_linked(id);
         let state = match member.health(id, &node.peers) {
-            _ if is_in_touch && node.peers.disk(id) == DiskState::Hangs => "disk hangs",
-            _ if is_in_touch && node.peers.disk(id) == DiskState::LostFiles => "files removed",
-            Health::Lost => "unreachable",
-            _ if id == member.id() && is_cut_off => "cut off",
-            _ if !member.is_leader() || is_cut_off => "no leader",
-            _ if !is_in_touch => "unreachable",
-            Health::Behind if !member.consensus().match_indices().any(has_all_committed) => "catching up",
-            Health::Behind | Health::Current => "up to date",
+            _ if is_in_touch && node.peers.disk(id) == DiskState::Hangs => MemberState::DiskHangs,
+            _ if is_in_touch && node.peers.disk(id) == DiskState::LostFiles => MemberState::FilesRemoved,
+            Health::Lost => MemberState::Unreachable,
+            _ if id == member.id() && is_cut_off => MemberState::CutOff,
+            _ if !member.is_leader() || is_cut_off => MemberState::NoLeader,
+            _ if !is_in_touch => MemberState::Unreachable,
+            Health::Behind if !member.consensus().match_indices().any(has_all_committed) => MemberState::CatchingUp,
+            Health::Behind | Health::Current => MemberState::UpToDate,
         };
-        text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));
+        ListedMember { id, address: node.address(id).unwrap_or("-"), role, state }
+    })
+}
+
+/// Builds the table that `member list` prints. 0.11.0's `status` parses it.
+fn list(node: &Node) -> String {
+    let member = &node.member;
+    let width = listed(node).map(|it| it.address.len()).fold(7, usize::max);
+    let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");
+    for ListedMember { id, address, role, state } in listed(node) {
+        let state = match state {
+            MemberState::UpToDate => "up to date",
+            MemberState::CatchingUp => "catching up",
+            MemberState::Unreachable => "unreachable",
+            MemberState::DiskHangs => "disk hangs",
+            MemberState::FilesRemoved => "files removed",
+            MemberState::CutOff => "cut off",
+            MemberState::NoLeader => "no leader",
+        };
+        text += &format!("{id}  {address:width$}  {role:8}  {state}\n");
     }
     if let Some(problem) = node.problem().filter(|_| !node.has_working_leader()) {
         text += &format!("This is the view of member {}, and may be outdated: {problem}\n", member.id());

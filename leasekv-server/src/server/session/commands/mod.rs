@@ -13,9 +13,9 @@
 //! | `tracking` | `CLIENT TRACKING` and its invalidations |
 //! | `monitor` | `MONITOR` |
 //! | `config` | `CONFIG` |
+//! | `members` | the requests of `leasekv-server member` and of new members |
 //! | `info` | `INFO` |
 //! | `latency` | `SLOWLOG` and `LATENCY` |
-//! | `members` | the requests of `leasekv-server member` and of new members |
 //! | [`export`] | the requests of `leasekv-server --dump` |
 //! | `users` | `AUTH` and `ACL` |
 //! | `connection_commands` | `HELLO`, `RESET` and `CLIENT` |

@@ -1,5 +1,4 @@
-//! One server's replies to `INFO` and to the request behind `member list`, and accessors for them. Any field may be
-//! missing, because earlier releases report fewer fields.
+//! One server's reply to `INFO`, and accessors for its fields.
 
 use std::collections::BTreeMap;
 
@@ -17,27 +16,26 @@ pub(super) enum Failure {
     Silent,
     /// The server cannot be reached, or is not ready to reply.
     Unavailable(String),
-    /// The server rejects this tool's requests, for example because of a wrong password. The server itself may be
-    /// healthy.
-    Refused(String),
+    /// The server rejects this tool's requests. The server itself may be healthy.
+    Refused { reason: String, is_wrong_password: bool },
 }
 
-/// One server's replies to one poll.
+/// One server's reply to one poll.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) info: String,
-    /// `Ok` with the table of `member list`, or `Err` with the leader's address if the server has redirected that
-    /// request.
-    pub(super) list: Result<String, String>,
 }
 
-/// A member as it appears in a server's list of members. `state` is known only if the list is the leader's table.
+/// A member as a server lists it. A follower that has a leader knows little about the others.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ListedMember<'a> {
     pub(super) id: &'a str,
     pub(super) address: &'a str,
     pub(super) role: Option<&'a str>,
-    pub(super) state: Option<&'a str>,
+    /// Whether the server receives messages from this member; `None` if that is unknown.
+    pub(super) is_heard: Option<bool>,
+    /// Whether this member counts towards the server's majority. Only a leader has one.
+    pub(super) is_working: bool,
 }
 
 impl Answer {
@@ -49,22 +47,20 @@ impl Answer {
         self.field(name)?.parse().ok()
     }
 
-    /// Reads a field of the form `ID=VALUE,...`.
-    pub(super) fn by_member(&self, name: &str) -> BTreeMap<&str, &str> {
+    /// Reads a field of the form `NAME=VALUE,...`.
+    pub(super) fn pairs(&self, name: &str) -> BTreeMap<&str, &str> {
         self.field(name).unwrap_or_default().split(',').filter_map(|pair| pair.split_once('=')).collect()
     }
 
-    /// Whether this server says that it is the leader, and has answered `member list` instead of redirecting it.
     pub(super) fn is_leader(&self) -> bool {
-        self.field("raft_role") == Some("leader") && self.list.is_ok()
+        self.field("raft_role") == Some("leader")
     }
 
-    /// Whether this server is the leader, and lists a majority of the voters as up to date or catching up.
+    /// Whether this server is the leader, and a majority of its voters is working.
     pub(super) fn has_majority(&self) -> bool {
         let mut voters = self.members();
         voters.retain(|member| member.role != Some("learner"));
-        let working = voters.iter().filter(|member| matches!(member.state, Some("up to date" | "catching up"))).count();
-        self.is_leader() && working > voters.len() / 2
+        self.is_leader() && voters.iter().filter(|member| member.is_working).count() > voters.len() / 2
     }
 
     /// A sort key that is highest for the server with the most current view of its cluster. The highest term wins.
@@ -79,26 +75,29 @@ impl Answer {
         self.field("leader").filter(|id| *id != "-" && self.number("master_last_io_seconds_ago") == Some(0))
     }
 
-    /// The members that this server knows. A follower of an earlier release reports only its leader.
+    /// The members that this server knows.
     pub(super) fn members(&self) -> Vec<ListedMember<'_>> {
-        match &self.list {
-            Ok(table) => table.lines().skip(1).filter_map(read_line).take(MAX_MEMBERS).collect(),
-            Err(leader_address) => {
-                let leader = self.field("leader").filter(|id| *id != "-");
-                let mut addresses = self.by_member("member_addresses");
-                if addresses.is_empty() {
-                    addresses.extend(leader.map(|id| (id, leader_address.as_str())));
-                }
-                let role = |id| (leader == Some(id)).then_some("leader");
-                let members = addresses.into_iter().take(MAX_MEMBERS);
-                members.map(|(id, address)| ListedMember { id, address, role: role(id), state: None }).collect()
-            }
+        let leader = self.field("leader").filter(|id| *id != "-" && !self.is_leader());
+        if leader.is_none() && self.field("member0").is_some() {
+            return (0..MAX_MEMBERS).map_while(|number| self.listed_member(number)).collect();
         }
+        let members = self.pairs("member_addresses").into_iter().take(MAX_MEMBERS);
+        let member = |(id, address)| {
+            let is_linked = self.field("unlinked_members").map(|ids| !ids.contains(id));
+            let is_heard = if self.heard_leader() == Some(id) { Some(true) } else { is_linked };
+            ListedMember { id, address, role: (leader == Some(id)).then_some("leader"), is_heard, is_working: false }
+        };
+        members.map(member).collect()
     }
-}
 
-/// Parses a line of the table of `member list`, whose columns are separated by at least two spaces.
-fn read_line(line: &str) -> Option<ListedMember<'_>> {
-    let mut cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
-    Some(ListedMember { id: cells.next()?, address: cells.next()?, role: cells.next(), state: cells.next() })
+    fn listed_member(&self, number: usize) -> Option<ListedMember<'_>> {
+        let fields = self.pairs(&format!("member{number}"));
+        Some(ListedMember {
+            id: fields.get("id")?,
+            address: fields.get("address")?,
+            role: fields.get("role").copied(),
+            is_heard: fields.get("reachable").map(|it| *it == "1"),
+            is_working: fields.get("working") == Some(&"1"),
+        })
+    }
 }

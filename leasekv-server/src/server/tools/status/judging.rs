@@ -117,7 +117,8 @@ fn login_notes(answers: &Answers) -> impl Iterator<Item = String> {
 fn refused_login_notes(answers: &Answers, rows: &[Row]) -> impl Iterator<Item = String> {
     let other =
         answers.values().flatten().find(|it| it.number("has_users") == Some(1)).and_then(|it| it.field("member"));
-    rows.iter().filter(|row| row.problem.as_ref().is_some_and(|it| it.contains("WRONGPASS"))).filter_map(move |row| {
+    let is_refused = |row: &&Row| matches!(answers.get(&row.address), Some(Err(Failure::Refused { is_wrong_password: true, .. })));
+    rows.iter().filter(is_refused).filter_map(move |row| {
         Some(format!(
             "the member at {} refuses a login that member {} accepts. Give all members the same --users-file and password",
             row.address, other?
@@ -160,15 +161,6 @@ fn certificate_note(answer: &Answer) -> Option<String> {
     Some(format!("the certificate of member {member} or one of its issuers {expiry}. Renew it, and send SIGHUP"))
 }
 
-/// Whether a server has reached `--max-clients`.
-fn refuses_clients(answer: &Answer) -> bool {
-    match answer.number("maxclients_reached") {
-        Some(reached) => reached == 1,
-        // Releases up to 0.7.0 report only the number of clients, which may include this tool's connection.
-        None => answer.number("maxclients").is_some_and(|max| answer.number("connected_clients") >= Some(max)),
-    }
-}
-
 /// Finds a member's reply by its ID. The listed address is tried first, but the member may have been reached at another
 /// one, for example through a forwarded port.
 fn answer_of<'a>(member: ListedMember<'_>, answers: &'a Answers) -> Option<&'a Answer> {
@@ -188,7 +180,7 @@ fn self_reported_row(address: &str, answer: Option<&Answer>) -> Row {
 fn member_row(member: ListedMember<'_>, answer: Option<&Answer>, reference: &Answer, answers: &Answers) -> Row {
     let lag = |name| match reference.is_leader() && reference.field("member") == Some(member.id) {
         true => Some(0),
-        false => reference.by_member(name).get(member.id)?.parse::<u64>().ok(),
+        false => reference.pairs(name).get(member.id)?.parse::<u64>().ok(),
     };
     let (lag_entries, lag_ms) = match lag("follower_lag_entries") {
         // If a member has been down since the election, the leader does not know its log, and reports all committed
@@ -196,12 +188,7 @@ fn member_row(member: ListedMember<'_>, answer: Option<&Answer>, reference: &Ans
         entries if answer.is_none() && entries == reference.number("commit_index") => (None, None),
         entries => (entries, lag("follower_lag_ms")),
     };
-    // Whether the `reference` server receives messages from this member; `None` if that is unknown.
-    let is_heard = match member.state {
-        Some(state) => Some(state != "unreachable"),
-        None if reference.heard_leader() == Some(member.id) => Some(true),
-        None => reference.field("unlinked_members").map(|ids| !ids.contains(member.id)),
-    };
+    let is_heard = member.is_heard;
     let problem = match answer {
         None => Some(describe_absence(answers.get(member.address).unwrap_or(&Err(Failure::Silent)), is_heard)),
         Some(answer) => self_reported_problem(answer).or_else(|| {
@@ -232,7 +219,7 @@ fn member_row(member: ListedMember<'_>, answer: Option<&Answer>, reference: &Ans
 fn describe_absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
     let text = match (result, is_heard) {
         (Ok(_), _) => "unreachable: another server has its address",
-        (Err(Failure::Unavailable(reason) | Failure::Refused(reason)), _) => reason.as_str(),
+        (Err(Failure::Unavailable(reason) | Failure::Refused { reason, .. }), _) => reason.as_str(),
         (Err(Failure::Silent), Some(true)) => "busy: it does not reply, but other members hear it",
         (Err(Failure::Silent), Some(false)) => "frozen: it does not reply, and other members do not hear it",
         (Err(Failure::Silent), None) => "no reply: it is busy or frozen, and no other member tells which",
@@ -261,7 +248,7 @@ fn self_reported_problem(answer: &Answer) -> Option<String> {
         Some("disk nearly full: delete keys, or enlarge it".to_owned())
     } else if full.is_some() && answer.number("used_memory") >= full {
         Some("memory full: delete keys, or raise --max-memory".to_owned())
-    } else if refuses_clients(answer) {
+    } else if answer.number("maxclients_reached") == Some(1) {
         Some("too many clients: new ones are refused. Close some, or raise --max-clients".to_owned())
     } else if answer.number("certificate_refused") == Some(1) {
         Some("refused TLS files: correct them before any restart, which would cut it off. Its log says why".to_owned())
@@ -301,21 +288,19 @@ fn verdict(reference: &Answer, rows: &[Row]) -> (Verdict, String) {
 mod tests {
     use super::*;
 
-    const TABLE: &str = "ID    ADDRESS  ROLE      STATE\n\
-                         0001  a:1      leader    up to date\n\
-                         0002  b:1      follower  up to date\n\
-                         0003  c:1      follower  catching up\n";
+    const MEMBERS: &str = "member_addresses:0001=a:1,0002=b:1,0003=c:1\n\
+                           member0:id=0001,address=a:1,role=leader,reachable=1,working=1\n\
+                           member1:id=0002,address=b:1,role=follower,reachable=1,working=1\n\
+                           member2:id=0003,address=c:1,role=follower,reachable=1,working=1";
 
-    /// Three members, of which the first leads. Each has only the fields of 0.6.0, and its `changes`.
+    /// Three members, of which the first leads. Each has the usual fields, and its `changes`.
     fn answers(changes: [&str; 3]) -> Answers {
         let members = ["a:1", "b:1", "c:1"].into_iter().zip(changes).zip(1..).map(|((address, changes), id)| {
-            let (role, list) = match id {
-                1 => ("leader", Ok(TABLE.to_owned())),
-                _ => ("follower\nmaster_last_io_seconds_ago:0", Err("a:1".to_owned())),
-            };
-            let info =
-                format!("{changes}\nrun_id:{id}\nmember:000{id}\nleader:0001\nterm:2\nready:1\nraft_role:{role}");
-            (address.to_owned(), Ok(Answer { info, list }))
+            let role = if id == 1 { "leader" } else { "follower\nmaster_last_io_seconds_ago:0" };
+            let info = format!(
+                "{changes}\nrun_id:{id}\nmember:000{id}\nleader:0001\nterm:2\nready:1\nraft_role:{role}\n{MEMBERS}"
+            );
+            (address.to_owned(), Ok(Answer { info }))
         });
         members.collect()
     }
@@ -339,7 +324,7 @@ mod tests {
             (["", "unlinked_members:0003", "unlinked_members:0002"], ["", "no link", "no link"], Problem),
             (["unlinked_members:0003", "unlinked_members:0003", "ready:0"], ["", "", "not ready"], Problem),
             (["", "disk_short:1", "ready:0"], ["", "disk nearly full", "not ready"], Problem),
-            (["maxclients:9\nconnected_clients:9", "maxclients:9", ""], ["too many clients", "", ""], Problem),
+            (["maxclients_reached:1", "maxclients_reached:0", ""], ["too many clients", "", ""], Problem),
             (["maxmemory:500\nused_memory:499", "maxmemory:0\nused_memory:6", ""], ["memory full", "", ""], Problem),
             (["", "certificate_refused:1", ""], ["", "refused TLS files", ""], Problem),
         ] {
@@ -357,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_of_an_earlier_release_report_that_their_leader_is_busy() {
+    fn followers_report_that_their_leader_is_busy() {
         let mut answers = answers([""; 3]);
         answers.insert("a:1".to_owned(), Err(Failure::Silent));
         let report = judge(&answers);
@@ -375,8 +360,8 @@ mod tests {
     fn a_servers_text_is_escaped() {
         let report = judge(&answers(["", "ready:0\nnot_ready_reason:\"\\\x1b", ""]));
         let json: serde_json::Value = serde_json::from_str(&report.json()).expect("JSON");
-        assert_eq!(json["members"][1]["problem"], "not ready: \"\\\u{fffd}");
-        assert!(!report.table().contains('\x1b'));
+        assert_eq!(json["members"][1]["problem"], "not ready: \"\\\x1b");
+        assert!(!report.table().contains('\x1b') && !report.json().contains('\x1b'));
     }
 
     #[test]
@@ -387,7 +372,6 @@ mod tests {
             ("commit_wait_ms:", 1_000, Healthy, Problem),
             ("commit_wait_ms:", 10_000, Problem, NotServing),
             ("maxmemory:1000\nused_memory:", 990, Healthy, Problem),
-            ("maxclients:9\nconnected_clients:", 9, Healthy, Problem),
             ("maxclients:9\nconnected_clients:9\nmaxclients_reached:", 1, Healthy, Problem),
         ] {
             let verdicts =
@@ -444,9 +428,10 @@ mod tests {
             ),
         ] {
             let lines = others.iter().zip(2..).map(|(other, id)| format!("000{id}  other:{id}  {other}\n"));
-            let list = Ok(format!("ID\n0001  a:1  leader  {own_state}\n{}", String::from_iter(lines)));
+            let table = format!("ID\n0001  a:1  leader  {own_state}\n{}", String::from_iter(lines));
             let info = format!("member:0001\nraft_role:leader\nvoters:{voters}\nnot_ready_reason:its reason");
-            assert_eq!(judge(&[("a:1".to_owned(), Ok(Answer { info, list }))].into()).reason, reason);
+            let info = super::super::previous::complete(&info, &table);
+            assert_eq!(judge(&[("a:1".to_owned(), Ok(Answer { info }))].into()).reason, reason);
         }
     }
 
@@ -458,11 +443,11 @@ mod tests {
 
     #[test]
     fn the_latest_term_decides_who_leads_whatever_the_releases() {
-        for [old, new] in [["0.9.0", "0.10.0"], ["0.10.0", "0.9.0"]] {
+        for [old, new] in [["0.11.0", "0.12.0"], ["0.12.0", "0.11.0"]] {
             let changes = [format!("term:9\nleasekv_version:{old}"), format!("term:10\nleasekv_version:{new}")];
             let mut answers = answers([&changes[0], &changes[1], "term:10"]);
             let second = answers.get_mut("b:1").and_then(|it| it.as_mut().ok()).expect("it answers");
-            (second.info, second.list) = (format!("raft_role:leader\n{}", second.info), Ok(TABLE.to_owned()));
+            second.info = format!("raft_role:leader\n{}", second.info);
             let report = judge(&answers);
             assert_eq!((report.verdict, &*report.reason), (Verdict::Healthy, "member 0002 leads"));
             assert_eq!(Vec::from_iter(report.rows.iter().filter_map(|row| row.version.as_deref())), [old, new]);

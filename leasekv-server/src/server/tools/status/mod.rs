@@ -4,40 +4,57 @@
 //! | --- | --- |
 //! | this one | the report, as a table and as JSON |
 //! | `polling` | discovers the members, and polls them until the cluster is healthy or the timeout passes |
-//! | `answer` | the replies of one server |
+//! | `answer` | the reply of one server |
+//! | `previous` | completes the reply of a server of 0.11.0 |
 //! | `sides` | groups the servers by cluster, to detect a split brain |
 //! | `judging` | makes the report from the answers, without I/O |
 
 mod answer;
 mod judging;
 mod polling;
+mod previous;
 mod sides;
+
+use serde::Serialize;
 
 use leasekv::text::printable;
 
 pub use polling::ask;
 
 /// The state of a cluster and of its members.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct Report {
-    rows: Vec<Row>,
-    /// Risks that do not change the verdict.
-    notes: Vec<String>,
     verdict: Verdict,
     reason: String,
+    #[serde(rename = "members")]
+    rows: Vec<Row>,
+    /// Risks that do not change the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 /// The overall state of the cluster. The discriminants are the tool's exit statuses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(into = "&str")]
 enum Verdict {
     Healthy = 0,
     Problem = 1,
     NotServing = 3,
 }
 
+impl From<Verdict> for &str {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Healthy => "healthy",
+            Verdict::Problem => "serving with a problem",
+            Verdict::NotServing => "not serving",
+        }
+    }
+}
+
 /// One server's row in the table. In `problem`, `None` means that there is no problem; in the other columns it means
 /// unknown.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize)]
 struct Row {
     id: Option<String>,
     address: String,
@@ -48,20 +65,13 @@ struct Row {
     problem: Option<String>,
     /// During a password change, a server accepts two passwords. This says whether the tool's password is its `first`
     /// or its `second`. The value is one of those two words, and never a password.
+    #[serde(skip_serializing_if = "Option::is_none")]
     password: Option<String>,
 }
 
 impl Report {
     pub fn exit_status(&self) -> u8 {
         self.verdict as u8
-    }
-
-    fn verdict_name(&self) -> &'static str {
-        match self.verdict {
-            Verdict::Healthy => "healthy",
-            Verdict::Problem => "serving with a problem",
-            Verdict::NotServing => "not serving",
-        }
     }
 
     pub fn table(&self) -> String {
@@ -81,30 +91,11 @@ impl Report {
             text.push('\n');
         }
         text.extend(self.notes.iter().map(|note| format!("note: {}\n", printable(note))));
-        format!("{text}{}: {}\n", self.verdict_name(), printable(&self.reason))
+        format!("{text}{}: {}\n", <&str>::from(self.verdict), printable(&self.reason))
     }
 
     pub fn json(&self) -> String {
-        let quoted = |text: &str| format!("\"{}\"", printable(text).replace('\\', r"\\").replace('"', "\\\""));
-        let members = self.rows.iter().map(|row| {
-            let fields = [
-                ("id", row.id.as_deref().map(quoted)),
-                ("address", Some(quoted(&row.address))),
-                ("role", row.role.as_deref().map(quoted)),
-                ("version", row.version.as_deref().map(quoted)),
-                ("lag_entries", row.lag_entries.map(|entries| entries.to_string())),
-                ("lag_ms", row.lag_ms.map(|ms| ms.to_string())),
-                ("problem", row.problem.as_deref().map(quoted)),
-            ];
-            let fields = fields.map(|(name, value)| format!("\"{name}\":{}", value.as_deref().unwrap_or("null")));
-            let password = row.password.as_deref().map(|it| format!(",\"password\":{}", quoted(it)));
-            format!("{{{}{}}}", fields.join(","), password.unwrap_or_default())
-        });
-        let (verdict, reason) = (self.verdict_name(), quoted(&self.reason));
-        let members = members.collect::<Vec<_>>().join(",");
-        let notes = self.notes.iter().map(|note| quoted(note)).collect::<Vec<_>>().join(",");
-        let notes = if notes.is_empty() { notes } else { format!(",\"notes\":[{notes}]") };
-        format!("{{\"verdict\":\"{verdict}\",\"reason\":{reason},\"members\":[{members}]{notes}}}\n")
+        serde_json::to_string(self).expect("a report has only texts and numbers") + "\n"
     }
 }
 

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::answer::{Answer, Answers, Failure};
-use super::{Report, Verdict, judging};
+use super::{Report, Verdict, judging, previous};
 use crate::server::config::settings::Settings;
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
@@ -60,8 +60,8 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
             continue;
         }
         if answers.values().all(Result::is_err)
-            && let Some(Err(Failure::Refused(reason))) =
-                answers.values().find(|result| matches!(result, Err(Failure::Refused(_))))
+            && let Some(Err(Failure::Refused { reason, .. })) =
+                answers.values().find(|result| matches!(result, Err(Failure::Refused { .. })))
         {
             return Err(reason.clone());
         }
@@ -106,7 +106,7 @@ fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result
     let mut connection = None;
     loop {
         let result = request(&mut connection, address, settings).map_err(|error| failure(error, address));
-        let is_refused = matches!(result, Err(Failure::Refused(_)));
+        let is_refused = matches!(result, Err(Failure::Refused { .. }));
         if results.send((address.to_owned(), result)).is_err() || is_refused {
             return;
         }
@@ -117,15 +117,17 @@ fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result
 fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) -> Result<Answer, RequestError> {
     let mut server = connection.take().map_or_else(|| Server::resolve_and_connect(address, settings, TIMEOUT), Ok)?;
     let info = server.info(&["server", "clients", "memory", "persistence", "replication", "keyspace"])?;
-    let list = match server.request(&[COMMAND, "LIST"]) {
-        Ok(table) => Ok(table),
-        Err(error) => match ErrorReply::parse(&error.to_string()) {
-            ErrorReply::Moved(leader) => Err(leader.to_owned()),
-            _ => return Err(error),
-        },
-    };
+    let mut answer = Answer { info };
+    // The standalone port lacks this field too, and its refusal of `LIST` tells the operator which port to use.
+    if answer.field("member0").is_none() {
+        let table = server.request(&[COMMAND, "LIST"]).or_else(|error| match ErrorReply::parse(&error.to_string()) {
+            ErrorReply::Moved(_) => Ok(String::new()),
+            _ => Err(error),
+        })?;
+        answer.info = previous::complete(&answer.info, &table);
+    }
     *connection = Some(server);
-    Ok(Answer { info, list })
+    Ok(answer)
 }
 
 fn failure(error: RequestError, address: &str) -> Failure {
@@ -139,9 +141,10 @@ fn failure(error: RequestError, address: &str) -> Failure {
                 Failure::Unavailable(format!("not ready: {error}"))
             }
             ErrorReply::NoPermission => {
-                Failure::Refused(format!("the server at {address}: {error}. `status` needs +info +leasekv.member"))
+                let reason = format!("the server at {address}: {error}. `status` needs +info +leasekv.member");
+                Failure::Refused { reason, is_wrong_password: false }
             }
-            _ => Failure::Refused(explain_error(&error, address)),
+            kind => Failure::Refused { reason: explain_error(&error, address), is_wrong_password: kind == ErrorReply::WrongPassword },
         },
     }
 }
@@ -196,8 +199,8 @@ mod tests {
             (Reply("LOADING".into()), "Unavailable(\"not ready"),
             (Reply("TRYAGAIN later".into()), "Unavailable(\"not ready"),
             (Reply("ERR max number of clients reached".into()), "Unavailable(\"not ready"),
-            (Reply("NOPERM".into()), "Refused(\"the server at a:1: NOPERM. `status` needs"),
-            (Reply("WRONGPASS".into()), "Refused(\"the server at a:1 needs its password"),
+            (Reply("NOPERM".into()), "Refused { reason: \"the server at a:1: NOPERM. `status` needs"),
+            (Reply("WRONGPASS".into()), "Refused { reason: \"the server at a:1 needs its password"),
         ] {
             let found = format!("{:?}", failure(error, "a:1"));
             assert!(found.starts_with(start), "{found}");

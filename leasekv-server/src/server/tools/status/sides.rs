@@ -1,13 +1,12 @@
 //! Groups the servers that have replied by cluster, to detect a split brain. Each group is called a *side*.
 //!
 //! Terms and member IDs can be compared only within one cluster, so this must happen before the replies are evaluated.
-//! Cluster IDs alone are not enough: a new cluster reports no ID yet, releases up to 0.7.0 never report one, and
-//! separate clusters can have the same ID. Two servers count as separate if any of these holds:
+//! Cluster IDs alone are not enough: a new cluster reports no ID yet, and separate clusters can have the same ID. Two
+//! servers count as separate if any of these holds:
 //!
 //! - They report different cluster IDs.
-//! - At least one of them has no cluster ID, and the `not_ready_reason` in one server's `INFO` shows a conflict. Either
-//!   a server says that a peer belongs to another cluster, or it says that a peer remembers it with another data
-//!   directory.
+//! - At least one of them has no cluster ID, and one server reports a conflict: a peer belongs to another cluster, or
+//!   remembers this server with another data directory.
 //! - Each leads a working cluster, and at least one of them does not list the other as a member. A cluster is *working*
 //!   if its leader reports a majority of voters that are up to date or catching up, or is the only member.
 //!
@@ -20,8 +19,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::answer::{Answer, Answers, Failure};
-use crate::member::peers::OF_ANOTHER_CLUSTER;
-use crate::member::peers::split_brain::REMEMBERS_ANOTHER;
 use crate::server::tools::resp::info_lines;
 
 /// Returns one copy of `answers` for each cluster. In each copy, the servers of the other clusters are marked as
@@ -64,13 +61,13 @@ fn leads_working_cluster(answer: &Answer) -> bool {
 /// Whether two servers belong to different clusters, by the three rules in the module comment. `first` is the first
 /// server of a side.
 fn are_separate(first: &Answer, other: &Answer) -> bool {
-    let says = |answer: &Answer, text| answer.field("not_ready_reason").is_some_and(|it| it.contains(text));
+    let says = |answer: &Answer, field| answer.number(field) == Some(1);
     let ids_differ = match (first.field("cluster_id"), other.field("cluster_id")) {
         (Some(one), Some(other)) => one != other,
-        // A new cluster has no ID yet, and releases up to 0.7.0 show none.
+        // A new cluster has no ID yet.
         _ => {
-            leads_working_cluster(first) && says(other, OF_ANOTHER_CLUSTER)
-                || says(first, REMEMBERS_ANOTHER) && !lists(first, other)
+            leads_working_cluster(first) && says(other, "peer_in_other_cluster")
+                || says(first, "peer_knows_other_directory") && !lists(first, other)
         }
     };
     ids_differ
@@ -114,18 +111,18 @@ mod tests {
     /// The server whose ID is `id`, at the address of the same name. It lists the members in `listed`, and leads them
     /// unless its `fields` name a leader. A member in capitals is unreachable.
     fn server(id: char, listed: &str, fields: &str) -> (String, Result<Answer, Failure>) {
-        let line = |id: char| match id.to_ascii_lowercase() {
-            lower if lower == id => format!("{id}  {id}  follower  up to date\n"),
-            lower => format!("{lower}  {lower}  follower  unreachable\n"),
+        let line = |(number, listed): (usize, char)| {
+            let (id, flag) = (listed.to_ascii_lowercase(), u8::from(listed.is_lowercase()));
+            format!(";member{number}:id={id},address={id},role=follower,reachable={flag},working={flag}")
         };
         let (role, list) = match fields.contains("leader:") {
-            true => ("follower", Err(String::new())),
-            false => ("leader", Ok(format!("ID\n{}", String::from_iter(listed.chars().map(line))))),
+            true => ("follower", String::new()),
+            false => ("leader", listed.chars().enumerate().map(line).collect()),
         };
         let addresses = Vec::from_iter(listed.to_lowercase().chars().map(|id| format!("{id}={id}"))).join(",");
         let info =
-            format!("{fields};run_id:{id};member:{id};leader:{id};raft_role:{role};member_addresses:{addresses}");
-        (id.to_string(), Ok(Answer { info: info.replace(';', "\r\n"), list }))
+            format!("{fields};run_id:{id};member:{id};leader:{id};raft_role:{role};member_addresses:{addresses}{list}");
+        (id.to_string(), Ok(Answer { info: info.replace(';', "\r\n") }))
     }
 
     /// The servers of each side, in alphabetical order.
@@ -139,7 +136,7 @@ mod tests {
 
     #[test]
     fn servers_are_separate_by_their_cluster_ids_their_lists_or_their_own_words() {
-        let stranger = "leader:-;not_ready_reason:a belongs to another cluster";
+        let stranger = "leader:-;peer_in_other_cluster:1";
         for (servers, expected) in [
             ([('a', "ab", "cluster_id:1"), ('b', "ab", "cluster_id:1")], "ab"),
             ([('a', "ab", "cluster_id:1"), ('b', "ab", "cluster_id:2;leader:-")], "a b"),
@@ -151,8 +148,8 @@ mod tests {
             ([('a', "a", ""), ('b', "Ab", "")], "ab"),
             ([('a', "a", ""), ('b', "ab", stranger)], "a b"),
             ([('a', "aB", ""), ('b', "ab", stranger)], "ab"),
-            ([('a', "a", "not_ready_reason:b remembers another directory"), ('b', "ab", "leader:-")], "a b"),
-            ([('a', "ab", "not_ready_reason:c remembers another directory"), ('b', "ab", "leader:-")], "ab"),
+            ([('a', "a", "peer_knows_other_directory:1"), ('b', "ab", "leader:-")], "a b"),
+            ([('a', "ab", "peer_knows_other_directory:1"), ('b', "ab", "leader:-")], "ab"),
         ] {
             assert_eq!(sides(&servers), expected, "{servers:?}");
         }
@@ -160,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_server_that_may_belong_to_either_side_goes_by_the_strongest_evidence() {
-        let stranger = "term:1;not_ready_reason:a belongs to another cluster";
+        let stranger = "term:1;peer_in_other_cluster:1";
         for (listed_by_b, fields_of_c, expected) in [
             ("Abc", "cluster_id:1;term:1;leader:b;master_last_io_seconds_ago:0", "a bc"),
             ("Abc", "cluster_id:1;term:1;leader:b;master_last_io_seconds_ago:1", "ac b"),
