@@ -83,6 +83,7 @@ impl LogVersion {
     }
 
     /// Whether fields of hashes can have TTLs.
+    #[cfg(test)]
     pub(crate) fn has_field_ttls(self) -> bool {
         self >= Self::REDIS_7_4
     }

@@ -34,23 +34,14 @@ use leasekv::id::Id;
 /// can wait for a leader that is busy with one long script.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Dumps a consistent snapshot of all keys into `to`. A dump from a running server includes every write that was
-/// acknowledged before this call. Warnings go to stderr.
+/// Dumps a consistent snapshot of all keys into `to`. Warnings go to stderr. The member's data directory decides where
+/// the keys come from. If a server is running on it, they come from the leader, which must be found within `timeout`,
+/// and include every write that was acknowledged before this call. Otherwise they come from its files or its history.
 ///
 /// # Errors
 ///
 /// An error message: the directory cannot be used, the server cannot be reached, or `to` cannot be written. The output
 /// is then incomplete, and lacks its checksum.
-pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
-    from_member(settings, TIMEOUT, to)
-}
-
-/// Like [`dump`], with a `timeout` for finding the leader. The member's data directory decides where the keys come
-/// from: from the leader if a server is running on it, and otherwise from its files or its history.
-///
-/// # Errors
-///
-/// As for [`dump`].
 pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     let source = files::open(settings)?;
     if let Source::Files(stored) = &source {
@@ -68,7 +59,7 @@ pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Re
 ///
 /// # Errors
 ///
-/// As for [`dump`], or for [`from_cluster`] if the peers are asked.
+/// As for [`from_member`], or for [`from_cluster`] if the peers are asked.
 pub fn from_config(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     let mut peers = peers_in_options(settings);
     if peers.is_empty() || files::is_in_use(&settings.data) {

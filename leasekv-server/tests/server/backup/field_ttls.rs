@@ -3,7 +3,7 @@
 use super::dump_at::{PROGRAM, run_with_input};
 use crate::child;
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, await_text, wait_until};
+use crate::cluster::{Cluster, wait_until};
 
 const END: i64 = 4_000_000_000_000;
 
@@ -80,28 +80,4 @@ fn a_past_moment_has_the_ttls_of_its_fields() {
     assert!(has_format(&backup, 3));
     restore(&backup, &target, "", 0);
     assert_eq!(ends(&target, "hash"), [-1, 0, -1]);
-}
-
-#[test]
-fn a_target_that_has_not_switched_gets_no_hash_without_its_ttls() {
-    let (source, mut target) = (Cluster::start(1, &[]), Cluster::held_at_version_5());
-    send(&mut source.client(0), &format!("HSET plain a 1; HSETEX timed PXAT {END} FIELDS 1 a 1; HSET timed b 2"));
-    send(&mut target.leader_client(), "FLUSHALL");
-    let (backup, reason) = (source.dump(0), "which the target cannot store before it has switched to log version 6");
-    let said = restore(&backup, &target, "", 1);
-    assert!(said.contains(reason) && said.contains("Nothing was imported"), "{said}");
-    assert_eq!(send(&mut target.client(0), "DBSIZE"), Value::Integer(0));
-    assert!(restore(&backup, &target, "--match plain", 0).contains("restored 1 key"));
-
-    send(&mut target.client(0), "FLUSHALL");
-    let line = format!("import redis://{} --at {}", source.address(0), target.address(0));
-    let said = run_with_input(PROGRAM, &line, b"", 1);
-    assert!(said.contains(&format!("\"timed\" in database 0: some of its fields have a TTL, {reason}")), "{said}");
-    assert_eq!(send(&mut target.client(0), "EXISTS plain timed"), Value::Integer(1));
-    target.terminate(0);
-    target.set_options(&[]);
-    target.restart(0);
-    await_text("it has switched", || target.submit_with_retries(&["INFO"]), "log_version:8");
-    run_with_input(PROGRAM, &line, b"", 0);
-    assert_eq!(ends(&target, "timed"), [0, -1, -2]);
 }

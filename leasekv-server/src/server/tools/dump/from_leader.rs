@@ -14,7 +14,6 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use super::{seal, warn};
-use crate::server::backup::label::Format;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
@@ -33,8 +32,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Download {
     server: Server,
     /// The text that begins the backup: its format version, and a label that says when and from where it was made.
-    /// `None` if the leader runs a release that sends only keys.
-    heading: Option<String>,
+    heading: String,
 }
 
 /// Starts a download through the server that is running on `settings.data`.
@@ -63,11 +61,6 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
                 timer.pause(&unreachable(error))?;
             }
             Err(error) => return Err(unreachable(error)),
-            Ok(Err(RequestError::Reply(error))) if ErrorReply::parse(&error) == ErrorReply::UnknownCommand => {
-                return Err(format!(
-                    "the server at {listen} runs another release, which cannot send its keys. Stop it, and read its files with --dump --data DIR"
-                ));
-            }
             Ok(Err(error)) => {
                 return Err(format!("a server uses {directory}, but not the one at --listen {listen}: {error}"));
             }
@@ -205,8 +198,7 @@ fn search(
 fn last_copy(server: &mut Server) -> Result<Option<u64>, RequestError> {
     match server.request(&[COMMAND, "LAST"]) {
         Ok(reply) => Ok(reply.parse().ok()),
-        // Earlier releases reject this request. Any other error reply will be repeated for the caller's next request,
-        // and is handled there.
+        // The server repeats this error for the caller's next request, where it is handled.
         Err(RequestError::Reply(_)) => Ok(None),
         Err(error) => Err(error),
     }
@@ -218,30 +210,16 @@ fn known_members(server: &mut Server) -> Vec<String> {
     nodes.split(' ').filter_map(|word| read_address(word.split_once('@')?.0)).take(MAX_ADDRESSES).collect()
 }
 
-/// Whether a server presumably still has its files, because it answers that it holds no last copy. An earlier release
-/// replies with a syntax error, and is also assumed to have them.
+/// Whether a server presumably still has its files, because it answers that it holds no last copy.
 fn has_files(mut server: Server) -> bool {
-    match server.request(&[COMMAND, "LAST"]) {
-        Err(RequestError::Reply(error)) => ErrorReply::parse(&error) == ErrorReply::Syntax,
-        reply => reply.is_ok_and(|it| it == "no"),
-    }
+    server.request(&[COMMAND, "LAST"]).is_ok_and(|it| it == "no")
 }
 
 impl Download {
     fn begin(mut server: Server, max_request_bytes: usize) -> Result<Download, RequestError> {
         server.set_timeout(COPY_TIMEOUT)?;
-        let max_request_bytes = max_request_bytes.to_string();
-        // Try the newest form of the request first. A release that lacks a form rejects it with a syntax error. From
-        // newest to oldest, the forms are `FULL`, `BACKUP` and `KEYS`. The first two reply with the heading before the
-        // keys.
-        for (form, beginning) in [("FULL", ""), ("BACKUP", Format::Second.beginning())] {
-            match server.request(&[COMMAND, form, &max_request_bytes]) {
-                Err(RequestError::Reply(error)) if ErrorReply::parse(&error) == ErrorReply::Syntax => {}
-                text => return Ok(Download { heading: Some(format!("{beginning}{}", text?)), server }),
-            }
-        }
-        server.client.send(&[COMMAND, "KEYS", &max_request_bytes].map(str::as_bytes))?;
-        Ok(Download { server, heading: None })
+        let heading = server.request(&[COMMAND, "FULL", &max_request_bytes.to_string()])?;
+        Ok(Download { server, heading })
     }
 
     /// Writes the backup to `to`.
@@ -252,13 +230,7 @@ impl Download {
     pub(super) fn copy(self, to: impl Write) -> Result<(), String> {
         let Download { mut server, heading } = self;
         let address = server.address;
-        if heading.is_none() {
-            warn(&format!(
-                "the leader at {address} runs an earlier release, so this backup has format 1: it has all keys, but not \
-                 its time and origin, loaded scripts or notify-keyspace-events"
-            ));
-        }
-        let copied = seal(heading.as_deref(), to, |to| {
+        let copied = seal(Some(&heading), to, |to| {
             while server.client.copy_bulk_string(to)? > 0 {}
             Ok(())
         });
@@ -274,32 +246,23 @@ mod tests {
     use crate::server::tools::import::test_servers::Scripted;
 
     /// Asks all `members`, and returns the heading of the download.
-    fn heading(members: &[&Scripted]) -> Result<Option<String>, String> {
+    fn heading(members: &[&Scripted]) -> Result<String, String> {
         let at = members.iter().map(|it| it.address.clone()).collect();
         through_members(at, &Settings::with("", None), Duration::from_secs(60)).map(|it| it.heading)
     }
 
     #[test]
-    fn the_keys_come_from_the_leader_in_the_newest_form_that_it_knows() {
-        for (rules, expected) in [
-            (format!("{COMMAND} FULL 16777216 => full"), Some("full")),
-            (
-                format!("{COMMAND} FULL => -ERR syntax error; {COMMAND} BACKUP => label"),
-                Some("leasekv backup, format 2; label"),
-            ),
-            (format!("{COMMAND} => -ERR syntax error"), None),
-        ] {
-            let leader = Scripted::new(&rules);
-            let follower = Scripted::new(&format!("DBSIZE => -MOVED 0 {}", leader.address));
-            assert_eq!(heading(&[&follower]), Ok(expected.map(str::to_owned)));
-        }
+    fn the_keys_come_from_the_leader() {
+        let leader = Scripted::new(&format!("{COMMAND} FULL 16777216 => full"));
+        let follower = Scripted::new(&format!("DBSIZE => -MOVED 0 {}", leader.address));
+        assert_eq!(heading(&[&follower]), Ok("full".to_owned()));
     }
 
     #[test]
     fn of_the_members_without_files_the_one_that_has_applied_most_is_taken() {
         let [a, b, c] =
             [5, 7, 6].map(|it| Scripted::new(&format!("{COMMAND} LAST => {it}; {COMMAND} FULL => at+{it}")));
-        assert_eq!(heading(&[&a, &b, &c]), Ok(Some("at 7".to_owned())));
-        assert_eq!(heading(&[&a, &Scripted::new(&format!("{COMMAND} FULL => leader"))]), Ok(Some("leader".to_owned())));
+        assert_eq!(heading(&[&a, &b, &c]), Ok("at 7".to_owned()));
+        assert_eq!(heading(&[&a, &Scripted::new(&format!("{COMMAND} FULL => leader"))]), Ok("leader".to_owned()));
     }
 }

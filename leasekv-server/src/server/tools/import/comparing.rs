@@ -36,7 +36,6 @@ const PIPELINE_BYTES: usize = 1 << 20;
 
 const ONLY_AT_SOURCE: &str = "only the source has it";
 const OTHER_VALUE: &str = "the target has a different value";
-const OTHER_FIELD_TTL: &str = "a field has a different TTL in the target";
 
 /// How a key differs.
 pub(super) struct Difference {
@@ -149,7 +148,7 @@ pub(super) fn only_at_target(
     // `PTTL` returns -2 for a key that the target no longer has.
     let found = missing.into_iter().zip(ttls).filter(|(_, ms)| *ms != -2);
     let mut found: Vec<_> = found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect();
-    if source.reports_field_ttls && writer.has_field_ttls() {
+    if source.reports_field_ttls {
         surplus_fields::mark_expiring(source, writer, database, &mut found)?;
     }
     Ok(found)
@@ -197,14 +196,13 @@ pub(super) fn differences(
         }
     })?;
     checks.run(writer)?;
-    let fields_may_expire = source.reports_field_ttls && writer.has_field_ttls();
     // Check the hashes whose counts do not rule out extra fields in the target. Without field TTLs, the two lengths
     // decide. If fields can expire, the lengths prove nothing, so the target's hash is scanned for extra fields.
     for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.rules_out_extra_fields()) {
         let differs = match tally.source_length.cmp(&tally.target_length) {
             _ if checks.found.contains_key(&key.name) => continue,
             Ordering::Greater if !database.has_field_ttls => true,
-            _ if fields_may_expire => {
+            _ if source.reports_field_ttls => {
                 surplus_fields::exist(source, writer, (Some(database.number), database.into), &key.name)?
             }
             // A longer hash at the source is acceptable only if its length may include expired fields.
@@ -301,12 +299,8 @@ impl Checks {
                 Expected::Values(Rc::clone(&some)),
                 writer,
             );
-            if writer.has_field_ttls() {
-                let expected = Expected::FieldTtls(Rc::clone(&some));
-                fields::request(&[b"HPEXPIRETIME", &key.name], &names, |words| self.ask(key, words, expected, writer));
-            } else if some.iter().any(|it| it.expiry_ms.is_some()) {
-                record_difference(&mut self.found, &key.name, key.expiry_ms, OTHER_FIELD_TTL);
-            }
+            let expected = Expected::FieldTtls(Rc::clone(&some));
+            fields::request(&[b"HPEXPIRETIME", &key.name], &names, |words| self.ask(key, words, expected, writer));
         }
     }
 
@@ -365,7 +359,9 @@ fn mismatch(
 fn plain_mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
     let (is_equal, how) = match expected {
         Expected::Values(fields) => (fields::count_equal(fields, &reply).is_some(), OTHER_VALUE),
-        Expected::FieldTtls(fields) => (fields::have_same_ttls(fields, &reply, arrival), OTHER_FIELD_TTL),
+        Expected::FieldTtls(fields) => {
+            (fields::have_same_ttls(fields, &reply, arrival), "a field has a different TTL in the target")
+        }
         Expected::Kind if reply.bytes() == b"none" => (false, ONLY_AT_SOURCE),
         Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "the target has a different type"),
         Expected::Ttl => {

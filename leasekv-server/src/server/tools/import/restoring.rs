@@ -16,7 +16,7 @@ use super::open_value::OpenValue;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::{NOTHING_SELECTED, Selection};
-use super::target::{Destination, NO_FIELD_TTLS, Target};
+use super::target::Destination;
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
@@ -49,9 +49,6 @@ impl BackupFile {
 pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let backup = Backup::check(file, selection, &report)?;
-    if backup.has_field_ttls && !Target::to(destination, 0, &report).check_field_ttls()? {
-        return Err(format!("the backup has hash fields with TTLs, {NO_FIELD_TTLS}. Nothing was imported").into());
-    }
     let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;
@@ -69,8 +66,6 @@ struct Backup<'a> {
     selection: &'a Selection,
     /// The number of its keys that are selected.
     selected: u64,
-    /// Whether any selected key is a hash with field TTLs.
-    has_field_ttls: bool,
     /// Whether the requests for some key are not consecutive, which rules out staging. `--dump` writes no such file.
     is_scattered: bool,
 }
@@ -162,7 +157,7 @@ impl<'a> Backup<'a> {
     ) -> Result<Backup<'a>, Error> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
-        let (mut last, mut is_scattered, mut has_field_ttls) = (None, false, false);
+        let (mut last, mut is_scattered) = (None, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
                 // Note whether the backup has extras that would be left out if it is restored through staging.
@@ -172,7 +167,6 @@ impl<'a> Backup<'a> {
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
             }
-            has_field_ttls |= request.words[0] == b"HPEXPIREAT" && request.is_selected(selection);
             if request.is_first() && request.is_selected(selection) {
                 selected += 1;
             } else if let Some(keys) = left_out.get_mut(request.database).filter(|_| request.is_first()) {
@@ -199,7 +193,7 @@ impl<'a> Backup<'a> {
         if selected == 0 && contents.keys > 0 && !selection.has_no_database_or_match() {
             return Err(NOTHING_SELECTED.into());
         }
-        Ok(Backup { file, shown, contents, selection, selected, has_field_ttls, is_scattered })
+        Ok(Backup { file, shown, contents, selection, selected, is_scattered })
     }
 
     /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted

@@ -1,18 +1,14 @@
 //! Connects to the leader of the *target*, the cluster into which an import writes, and finds the new leader after a
 //! failover.
-//!
-//! Some features depend on the cluster's [`LogVersion`], the format of its Raft log. A cluster switches to a newer
-//! version once all members support it, unless `--hold-version` prevents that.
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::connection::{Cause, Connection, ConnectionError, Value};
 use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
-use crate::redis::LogVersion;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explain_error};
@@ -20,12 +16,8 @@ use crate::server::tools::remote::{ErrorReply, RequestError, Server, TlsFailures
 
 /// The longest wait for a connection or a reply, after which another member is tried.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a new cluster may take to switch to a log version that the import can use.
-const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The second half of a message about hash fields with TTLs.
-pub(super) const NO_FIELD_TTLS: &str = "which the target cannot store before it has switched to log version 6: upgrade \
-                                             all members, and start them without --hold-version";
+/// The oldest log version of a target. Only a cluster of 0.11.0 or earlier can serve with an older one.
+const MIN_LOG_VERSION: u32 = 8;
 
 /// The cluster that gets the keys.
 #[derive(Debug)]
@@ -45,20 +37,13 @@ pub(super) struct TargetDialer<'a> {
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
     tls_failures: TlsFailures,
-    /// When a leader was first seen with a log version that is too old for the import.
-    held_since: Option<Instant>,
-    /// The log version that was last seen. The cluster may have switched since.
-    version: Option<LogVersion>,
+    has_seen_leader: bool,
     /// The leader's `--max-request`.
     pub max_request_bytes: usize,
     /// How far the last leader's clock is ahead of ours.
     pub clock_offset_ms: i64,
     /// The database of the [marker](super::writer), the key that records the progress of an unfinished import.
     pub marker_database: usize,
-}
-
-fn log_version(info: &Value) -> Option<LogVersion> {
-    info.info("log_version")?.parse().ok().map(LogVersion::new)
 }
 
 pub(super) fn no_permission(error: &str) -> String {
@@ -78,11 +63,6 @@ pub(super) fn permitted(reply: Value) -> Result<Value, ConnectionError> {
 }
 
 impl TargetDialer<'_> {
-    /// Whether the target is known to support TTLs of fields.
-    pub(super) fn has_field_ttls(&self) -> bool {
-        self.version.is_some_and(LogVersion::has_field_ttls)
-    }
-
     fn connect(&mut self, address: &str) -> Result<Connection, ConnectionError> {
         let Destination { settings, timeout, .. } = self.destination;
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
@@ -94,7 +74,7 @@ impl TargetDialer<'_> {
                 let problem = format!("the server at {address} cannot be reached: {error}");
                 // A TLS error can be transient, for example while a certificate is renewed. It is fatal only if no
                 // leader has ever replied and all addresses have failed with a TLS error, which suggests wrong options.
-                let suggests_wrong_options = matches!(error, RequestError::Tls(_)) && self.version.is_none();
+                let suggests_wrong_options = matches!(error, RequestError::Tls(_)) && !self.has_seen_leader;
                 Err(match suggests_wrong_options && self.tls_failures.add(address, &self.addresses) {
                     true => ConnectionError::Fatal(problem.into()),
                     false => ConnectionError::Transient(Cause::Connection, problem),
@@ -109,20 +89,17 @@ impl TargetDialer<'_> {
         permitted(connection.call(&[b"DBSIZE"])?)?;
         let info = permitted(connection.call(&[b"INFO"])?)?;
         if info.info("leasekv_version").is_none() {
+            return Err(ConnectionError::Fatal(
+                format!("the target at {address} is not a leasekv-server. Name a member with --at HOST:PORT").into(),
+            ));
+        }
+        if info.info("log_version").and_then(|it| it.parse().ok()) < Some(MIN_LOG_VERSION) {
             return Err(ConnectionError::Fatal(format!(
-                "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
+                "the target at {address} has not switched to log version {MIN_LOG_VERSION}. Upgrade all its members, start them \
+                 without --hold-version, and run the import again"
             ).into()));
         }
-        self.version = log_version(&info);
-        // The import requires a log version with *trials*: the leader executes a transaction first, and logs only its
-        // writes. A new cluster starts with an older version, so wait briefly for the switch.
-        if !self.version.is_some_and(LogVersion::has_trials) {
-            let problem = "it has not switched to the current data format: start all members, without --hold-version";
-            return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
-                true => ConnectionError::Transient(Cause::NotReady, problem.to_owned()),
-                false => ConnectionError::Fatal(format!("the target cannot be used: {problem}").into()),
-            });
-        }
+        self.has_seen_leader = true;
         // Learn the other members' addresses, for a failover. The port of `--listen-standalone` refuses this request.
         // That is harmless, because that port hides failovers.
         let list = connection.call(&[COMMAND.as_bytes(), b"LIST"])?;
@@ -131,9 +108,9 @@ impl TargetDialer<'_> {
                 self.addresses.push_back(other);
             }
         }
-        // Read the leader's `--max-request`. Releases up to 0.4.0 report it only as `proto-max-bulk-len`.
-        let limits = connection.call(&[b"CONFIG", b"GET", b"client-query-buffer-limit", b"proto-max-bulk-len"])?;
-        let limit = limits.field("client-query-buffer-limit").or(limits.field("proto-max-bulk-len"));
+        // Read the leader's `--max-request`.
+        let limits = connection.call(&[b"CONFIG", b"GET", b"client-query-buffer-limit"])?;
+        let limit = limits.field("client-query-buffer-limit");
         if let Some(bytes) = limit.and_then(|it| it.integer()?.try_into().ok()) {
             self.max_request_bytes = self.max_request_bytes.min(bytes);
         }
@@ -173,22 +150,12 @@ impl<'a> Target<'a> {
             destination,
             addresses: destination.at.clone().into(),
             tls_failures: TlsFailures::default(),
-            held_since: None,
-            version: None,
+            has_seen_leader: false,
             max_request_bytes: usize::MAX,
             clock_offset_ms: 0,
             marker_database,
         };
         Link::new(dialer, destination.timeout, report)
-    }
-
-    /// Whether the target supports field TTLs. If the last known log version does not, this asks again, because the
-    /// cluster may have switched since.
-    pub(super) fn check_field_ttls(&mut self) -> Result<bool, Error> {
-        if !self.dialer.has_field_ttls() {
-            self.dialer.version = log_version(&self.ask_one(0, &[b"INFO"])?);
-        }
-        Ok(self.dialer.has_field_ttls())
     }
 
     /// Counts the keys in these databases.
@@ -208,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_failure_of_tls_ends_the_import_only_at_all_addresses_and_before_a_leader_has_replied() {
-        for (version, expected) in [(None, [false, true]), (Some(LogVersion::LATEST), [false, false])] {
+        for (has_seen_leader, expected) in [(false, [false, true]), (true, [false, false])] {
             let at = [(); 2].map(|()| Server::scripted(&[Server::TLS_ALERT]));
             let destination =
                 Destination { at: at.to_vec(), settings: Settings::with("", None), timeout: Duration::MAX };
@@ -216,8 +183,7 @@ mod tests {
                 destination: &destination,
                 addresses: at.clone().into(),
                 tls_failures: TlsFailures::default(),
-                held_since: None,
-                version,
+                has_seen_leader,
                 max_request_bytes: usize::MAX,
                 clock_offset_ms: 0,
                 marker_database: 0,

@@ -41,7 +41,7 @@ use super::ownership::{self, Fingerprint, Listing};
 use super::report::{DELETED, Report, counted, refused};
 use super::selection::{Existing, MARKER, Selection};
 use super::staging::Staging;
-use super::target::{Destination, NO_FIELD_TTLS, Target, no_permission, permitted};
+use super::target::{Destination, Target, no_permission, permitted};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorReply;
@@ -596,12 +596,6 @@ impl<'a> Writer<'a> {
         mut names: &[&[u8]],
         end: FieldExpiry,
     ) -> Result<(), Error> {
-        if !self.has_field_ttls()
-            && !self.report.is_lost(database, key)
-            && !self.target_after_batch()?.check_field_ttls()?
-        {
-            return self.give_up(database, key, &format!("some of its fields have a TTL, {NO_FIELD_TTLS}"));
-        }
         let (word, time) = match end {
             FieldExpiry::ImportClock(ms) => (&b""[..], Some((2, ms))),
             FieldExpiry::Unix(digits) => (digits, None),
@@ -611,11 +605,6 @@ impl<'a> Writer<'a> {
             fields::request(&[b"HPEXPIREAT", key, word], some, |words| self.write_request(database, key, words, time))?;
         }
         Ok(())
-    }
-
-    /// Whether the target is known to support TTLs of fields.
-    pub(super) fn has_field_ttls(&self) -> bool {
-        self.target.dialer.has_field_ttls()
     }
 
     /// Adds a request to the batch, or gives up its key if the target could not accept the request. `time` is as for

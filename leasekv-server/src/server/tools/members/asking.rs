@@ -269,11 +269,8 @@ impl<'s> ClusterClient<'s> {
 /// Turns a server's error into a message for the operator.
 pub(crate) fn explain_error(error: &str, address: &str) -> String {
     match ErrorReply::parse(error) {
-        ErrorReply::UnknownCommand => {
-            format!("the server at {address} runs an older release, or is not a leasekv-server")
-        }
-        ErrorReply::Syntax => {
-            format!("the server at {address} runs an older release, which lacks this command")
+        ErrorReply::UnknownCommand | ErrorReply::Syntax => {
+            format!("the server at {address} is not a leasekv-server, or runs an older release that lacks this command")
         }
         ErrorReply::Refused(reason) => reason.to_owned(),
         ErrorReply::NeedsPassword | ErrorReply::WrongPassword => format!(

@@ -68,7 +68,7 @@ struct Membership {
 }
 
 impl Membership {
-    /// Returns `None` if the server reports no cluster ID, like those of old releases.
+    /// Returns `None` if the server reports no cluster ID, as in a new cluster.
     fn parse(info: &str) -> Option<Membership> {
         let field = |name| info_field(info.as_bytes(), name);
         let members = field("member_addresses").unwrap_or_default().split(',');
@@ -315,10 +315,7 @@ fn ask(address: &str, settings: &Settings) -> Result<(State, Option<Membership>)
         Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
             Err(format!("{address} cannot be reached: {problem}"))
         }
-        Err(RequestError::Reply(error)) => Err(match ErrorReply::parse(&error) {
-            ErrorReply::Moved(_) => format!("the server at {address} runs an older release"),
-            _ => explain_error(&error, address),
-        }),
+        Err(RequestError::Reply(error)) => Err(explain_error(&error, address)),
     }
 }
 

@@ -72,11 +72,7 @@ pub fn verify(
     let mut cluster = ClusterClient::for_operator(at, settings, until);
     loop {
         let id = rand::random::<u64>().to_string();
-        let members =
-            cluster.submit_with_retries(&["CHECKPOINT", &id], &report).map_err(|problem| match problem.as_str() {
-                "syntax error" => "a member runs an older release: upgrade all members first".to_owned(),
-                _ => problem,
-            })?;
+        let members = cluster.submit_with_retries(&["CHECKPOINT", &id], &report)?;
         let round = Round {
             id,
             members: members.lines().filter_map(|it| it.split_once(' ')).collect(),

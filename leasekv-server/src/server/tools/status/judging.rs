@@ -117,7 +117,8 @@ fn login_notes(answers: &Answers) -> impl Iterator<Item = String> {
 fn refused_login_notes(answers: &Answers, rows: &[Row]) -> impl Iterator<Item = String> {
     let other =
         answers.values().flatten().find(|it| it.number("has_users") == Some(1)).and_then(|it| it.field("member"));
-    let is_refused = |row: &&Row| matches!(answers.get(&row.address), Some(Err(Failure::Refused { is_wrong_password: true, .. })));
+    let is_refused =
+        |row: &&Row| matches!(answers.get(&row.address), Some(Err(Failure::Refused { is_wrong_password: true, .. })));
     rows.iter().filter(is_refused).filter_map(move |row| {
         Some(format!(
             "the member at {} refuses a login that member {} accepts. Give all members the same --users-file and password",

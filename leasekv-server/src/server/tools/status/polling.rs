@@ -120,10 +120,11 @@ fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) 
     let mut answer = Answer { info };
     // The standalone port lacks this field too, and its refusal of `LIST` tells the operator which port to use.
     if answer.field("member0").is_none() {
-        let table = server.request(&[COMMAND, "LIST"]).or_else(|error| match ErrorReply::parse(&error.to_string()) {
-            ErrorReply::Moved(_) => Ok(String::new()),
-            _ => Err(error),
-        })?;
+        let table =
+            server.request(&[COMMAND, "LIST"]).or_else(|error| match ErrorReply::parse(&error.to_string()) {
+                ErrorReply::Moved(_) => Ok(String::new()),
+                _ => Err(error),
+            })?;
         answer.info = previous::complete(&answer.info, &table);
     }
     *connection = Some(server);
@@ -144,7 +145,10 @@ fn failure(error: RequestError, address: &str) -> Failure {
                 let reason = format!("the server at {address}: {error}. `status` needs +info +leasekv.member");
                 Failure::Refused { reason, is_wrong_password: false }
             }
-            kind => Failure::Refused { reason: explain_error(&error, address), is_wrong_password: kind == ErrorReply::WrongPassword },
+            kind => Failure::Refused {
+                reason: explain_error(&error, address),
+                is_wrong_password: kind == ErrorReply::WrongPassword,
+            },
         },
     }
 }

@@ -8,7 +8,8 @@ pub(super) fn complete(info: &str, table: &str) -> String {
     let rows = table.lines().skip(1).filter_map(|line| {
         let cells = Vec::from_iter(line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()));
         let [id, address, role, state] = cells[..] else { return None };
-        let (reachable, working) = (u8::from(state != "unreachable"), u8::from(matches!(state, "up to date" | "catching up")));
+        let (reachable, working) =
+            (u8::from(state != "unreachable"), u8::from(matches!(state, "up to date" | "catching up")));
         Some(format!("id={id},address={address},role={role},reachable={reachable},working={working}"))
     });
     let members = rows.enumerate().map(|(number, row)| format!("\nmember{number}:{row}"));
