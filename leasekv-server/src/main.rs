@@ -22,10 +22,11 @@ use leasekv_server::server::config::safeguards::Safeguards;
 use leasekv_server::server::config::settings::{Purpose, Settings};
 use leasekv_server::server::config::users::UsersFile;
 use leasekv_server::server::event_loop;
+use leasekv_server::server::outbound::remote;
 use leasekv_server::server::process::{logging, service};
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::{self, Destination};
-use leasekv_server::server::tools::{dump, history, members, remote, status};
+use leasekv_server::server::tools::{dump, history, members, status};
 
 /// Lua allocates through it, too. Unlike glibc's, it can return memory to the system without locking the heap.
 /// `allocator.c` has its early settings. AddressSanitizer sees only the blocks of the system's allocator.
@@ -240,7 +241,7 @@ fn member(options: MemberOptions, command: &MemberCommand) -> Result<ExitCode, S
     (settings.is_forced, settings.skipped_entries) = (force, skip_entry.into_iter().flatten().collect());
     let timeout = client.timeout.unwrap_or(Duration::from_secs(600));
     let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {}", printable(reason)));
-    let submit = |at, request: &[&str]| members::asking::submit(at, request, &settings, timeout, report);
+    let submit = |at, request: &[&str]| members::changing::submit(at, request, &settings, timeout, report);
     // A change goes only to the local server, because an outdated config file must not lead it to another cluster.
     let (own, all) = (at_or_own(&client.at, &settings), at_or_all(&client.at, &settings));
     Ok(conclude(match command {

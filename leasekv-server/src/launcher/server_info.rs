@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::server::tools::resp::{Client, Limits, Value, info_lines, open_socket};
+use crate::server::outbound::resp::{Client, Limits, Value, info_lines, open_socket};
 
 /// The longest wait for a connection, and for each read of the reply.
 const TIMEOUT: Duration = Duration::from_millis(500);

@@ -13,12 +13,14 @@
 //! | [`backup`] | the format of backups |
 //! | [`process`] | the process and its network: the member, its clocks, TLS, and the links to the other members |
 //! | [`session`] | a client's session: its connection, its requests and their commands |
-//! | [`tools`] | the operator's tools: `--dump`, `--join`, `member` and `import` |
+//! | [`outbound`] | a blocking client of other servers, with which a server founds or joins a cluster |
 //! | [`event_loop`] | the loop that drives all of these |
+//! | [`tools`] | the operator's tools: `--dump`, `status`, `member` and `import` |
 
 pub mod backup;
 pub mod config;
 pub mod event_loop;
+pub mod outbound;
 pub mod process;
 pub mod session;
 pub mod storage;

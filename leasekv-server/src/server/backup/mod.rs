@@ -12,7 +12,7 @@
 //! | `seal` | adds the count and the checksum |
 //! | [`reading`] | reads a backup, and verifies that it is complete and unmodified |
 
-pub(super) mod label;
+pub(crate) mod label;
 pub mod reading;
 pub mod requests;
-pub(super) mod seal;
+pub(crate) mod seal;

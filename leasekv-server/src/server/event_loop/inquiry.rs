@@ -34,9 +34,9 @@ use log::warn;
 
 use crate::member::peers::split_brain::ServingState;
 use crate::server::config::settings::Settings;
+use crate::server::outbound::enrolling::{self, CheckError, OtherMember};
 use crate::server::process::system::Waker;
 use crate::server::session::Shared;
-use crate::server::tools::members::enrolling::{self, CheckError, OtherMember};
 use leasekv::consensus::Time;
 use leasekv::text::excerpt;
 

@@ -13,6 +13,7 @@ use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{PASSWORD_VARIABLE, Settings};
 use crate::server::config::users::UsersFile;
+use crate::server::outbound::{asking, enrolling};
 use crate::server::process::machine::MemoryLimits;
 use crate::server::process::memory::Gauge;
 use crate::server::process::node::Node;
@@ -22,7 +23,6 @@ use crate::server::process::tls::Usage;
 use crate::server::process::{machine, service};
 use crate::server::storage::identity;
 use crate::server::storage::replay::marker;
-use crate::server::tools::members::{asking, enrolling};
 use leasekv::disk::Failure;
 
 /// Runs a server on this thread, until it is stopped by a signal or by `SHUTDOWN`, or is removed from its cluster.

@@ -27,6 +27,8 @@ use crate::redis::statistics::audit::Audit;
 use crate::redis::{Limits, Parser};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::{Password, Settings};
+use crate::server::outbound::asking;
+use crate::server::outbound::enrolling::{self, Joiners};
 use crate::server::process::node::FIRST_START_GRACE;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::system::{self, Event, Events, Poll, TcpListener, bind, listen};
@@ -35,8 +37,6 @@ use crate::server::process::{frames, service};
 use crate::server::session::commands::members::{COMMAND, State, TRY_AGAIN};
 use crate::server::session::http;
 use crate::server::storage::identity;
-use crate::server::tools::members::asking;
-use crate::server::tools::members::enrolling::{self, Joiners};
 use leasekv::disk::real::RealFiles;
 
 /// The time between two checks for signals and for the result of the polling thread.

@@ -38,10 +38,10 @@ const MODULES: [&str; 11] = [
     "leasekv_server::redis",
     "leasekv_server::server::config",
     "leasekv_server::server::event_loop",
+    "leasekv_server::server::outbound",
     "leasekv_server::server::process",
     "leasekv_server::server::session",
     "leasekv_server::server::storage",
-    "leasekv_server::server::tools",
 ];
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue {

@@ -36,11 +36,11 @@
 //! | `messages` | passes messages between the node and its connections |
 
 mod algorithms;
-pub(super) mod bootstrap_risk;
+pub(crate) mod bootstrap_risk;
 pub mod checkpoints;
 pub(super) mod checksums;
 pub mod clock;
-pub(super) mod digest;
+pub(crate) mod digest;
 mod expiry;
 pub mod frames;
 pub mod keep_alive;

@@ -20,12 +20,12 @@ use std::time::Duration;
 
 use super::history::{self, Rewound};
 use super::leaders;
-use super::remote::warn;
 use crate::redis::Keyspace;
 use crate::server::backup::label::{self, Origin};
 use crate::server::backup::requests::Export;
 use crate::server::backup::seal::Sealer;
 use crate::server::config::settings::Settings;
+use crate::server::outbound::remote::warn;
 use crate::server::process::machine;
 use files::{Source, Stored};
 use leasekv::id::Id;

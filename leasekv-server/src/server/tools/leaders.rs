@@ -5,9 +5,9 @@
 //! (`CLUSTER NODES`). Two leaders are in the same cluster only if each lists the other. The check uses only these two
 //! commands, so that it works for a backup user with the few permissions that the manual recommends.
 
-use super::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey, warn};
 use crate::member::peers::split_brain::STOPPED_REPLY;
 use crate::server::config::settings::Settings;
+use crate::server::outbound::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey, warn};
 
 /// A leader that has just answered a linearizable read.
 struct Leader {

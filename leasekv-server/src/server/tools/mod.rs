@@ -1,14 +1,12 @@
 //! The operator's tools. Each runs as a separate process, and either connects to running servers or reads a data
-//! directory. A server also uses some of this code, to found or join a cluster.
+//! directory.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `resp` | the RESP client, and the parser of `INFO` |
-//! | [`remote`] | a connection to a member: TLS, the password, and the meaning of its errors |
 //! | `leaders` | checks that several addresses belong to the same cluster |
 //! | [`history`] | reads a member's history, for `--list-writes` and `--dump --until` |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
-//! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
+//! | [`members`] | `member`: lists, changes and compares the members |
 //! | [`status`] | `status`: reports whether the cluster is healthy |
 //! | [`import`] | `import`: copies the keys of a Redis or of a backup into a cluster |
 
@@ -17,6 +15,4 @@ pub mod history;
 pub mod import;
 mod leaders;
 pub mod members;
-pub mod remote;
-pub(crate) mod resp;
 pub mod status;

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use super::{seal, warn};
 use crate::server::config::settings::{Settings, read_address};
+use crate::server::outbound::asking::{MAX_ADDRESSES, explain_error};
+use crate::server::outbound::remote::{ErrorReply, Reported, RequestError, Server, TlsFailures, own_address};
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
-use crate::server::tools::members::asking::{MAX_ADDRESSES, explain_error};
-use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, TlsFailures, own_address};
 use leasekv::text::printable;
 
 /// The read timeout while the keys are being copied.

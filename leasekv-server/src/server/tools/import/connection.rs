@@ -13,10 +13,10 @@ use super::error::Error;
 use super::report::MAX_SHOWN_BYTES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::backup::requests::request;
+use crate::server::outbound::remote::{ErrorReply, RequestError};
+pub(super) use crate::server::outbound::resp::Value;
+use crate::server::outbound::resp::{Client, Limits};
 use crate::server::process::tls;
-use crate::server::tools::remote::{ErrorReply, RequestError};
-pub(super) use crate::server::tools::resp::Value;
-use crate::server::tools::resp::{Client, Limits};
 
 const LIMITS: Limits = Limits {
     line_bytes: 64 << 10,

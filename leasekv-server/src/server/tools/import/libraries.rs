@@ -19,7 +19,7 @@ use super::ownership::{self, Fingerprint};
 use super::report::{KEPT_LIBRARIES, Report};
 use super::source::Source;
 use super::writer::Writer;
-use crate::server::tools::remote::ErrorReply;
+use crate::server::outbound::remote::ErrorReply;
 
 /// The advice if libraries cannot be copied. Any `--match` leaves libraries out, even one that selects all keys.
 const ONLY_KEYS: &str = "To import only the keys, empty the target, and add --match '*'";

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::connection::{Connection, ConnectionError, Requests, Value, now_ms};
 use super::error::Error;
 use super::report::Report;
-use crate::server::tools::remote::Reported;
+use crate::server::outbound::remote::Reported;
 
 /// The pause before a new connection.
 const PAUSE: Duration = Duration::from_millis(50);

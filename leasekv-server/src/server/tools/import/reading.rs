@@ -17,7 +17,7 @@ use super::connection::{Requests, Value};
 use super::fields::{self, Field, TtlCommand};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
-use crate::server::tools::remote::ErrorReply;
+use crate::server::outbound::remote::ErrorReply;
 
 /// The maximum size of a part of a string. Parts of collections aim for this size, but can exceed it.
 pub(super) const PART_BYTES: usize = 256 << 10;

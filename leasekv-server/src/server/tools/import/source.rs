@@ -47,9 +47,9 @@ use super::selection::Selection;
 use super::url::Url;
 use crate::redis::database::DATABASES;
 use crate::redis::slot::SLOTS;
+use crate::server::outbound::remote::{self, ErrorReply};
+use crate::server::outbound::resp::{Client, open_socket};
 use crate::server::process::tls;
-use crate::server::tools::remote::{self, ErrorReply};
-use crate::server::tools::resp::{Client, open_socket};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -26,7 +26,7 @@ use super::connection::Value;
 use super::ownership::Fingerprint;
 use super::report::{DELETED, Report, counted, refused};
 use super::selection::{Existing, MARKER};
-use crate::server::tools::remote::ErrorReply;
+use crate::server::outbound::remote::ErrorReply;
 
 /// The number of hexadecimal digits in a [`TemporaryKey`].
 const DIGITS: usize = 16;

@@ -10,9 +10,9 @@ use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
 use crate::server::config::settings::{Settings, read_address};
+use crate::server::outbound::asking::{MAX_ADDRESSES, explain_error};
+use crate::server::outbound::remote::{ErrorReply, RequestError, Server, TlsFailures};
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::members::asking::{MAX_ADDRESSES, explain_error};
-use crate::server::tools::remote::{ErrorReply, RequestError, Server, TlsFailures};
 
 /// The longest wait for a connection or a reply, after which another member is tried.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use super::connection::{Value, now_ms};
 use super::origin::Origin;
 use super::target::Destination;
 use crate::server::config::settings::Settings;
-use crate::server::tools::resp::{Client, Limits};
+use crate::server::outbound::resp::{Client, Limits};
 
 /// An empty server. Any other request gets `OK`.
 const EMPTY: &str = "INFO => ; TIME => 0; DBSIZE => :0; SCAN => [0 []]; TYPE => none; EXISTS => :0; PTTL => :-1; \

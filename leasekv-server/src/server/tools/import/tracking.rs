@@ -33,7 +33,7 @@ use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
 use super::source::SourceDialer;
-use crate::server::tools::remote::ErrorReply;
+use crate::server::outbound::remote::ErrorReply;
 
 /// The pause between two `PING`s.
 const INTERVAL: Duration = Duration::from_millis(10);

@@ -44,7 +44,7 @@ use super::staging::Staging;
 use super::target::{Destination, Target, no_permission, permitted};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
-use crate::server::tools::remote::ErrorReply;
+use crate::server::outbound::remote::ErrorReply;
 
 /// The request that reads the last mark.
 const LAST_MARK: [&[u8]; 3] = [b"LINDEX", MARKER.as_bytes(), b"-1"];

@@ -19,13 +19,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::time::{Duration, Instant};
 
-use super::asking::{ClusterClient, explain_error};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
+use crate::server::outbound::asking::{ClusterClient, explain_error};
+use crate::server::outbound::remote::{ErrorReply, Reported, RequestError, Server};
 use crate::server::process::digest::MAX_LISTED;
 use crate::server::session::commands::members::{COMMAND, MAX_LISTED_DIFFERENCES};
 use crate::server::tools::leaders;
-use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
 
 /// The pause before a member is asked again.
 const PAUSE: Duration = Duration::from_millis(40);

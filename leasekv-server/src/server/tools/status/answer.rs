@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasekv::consensus::members::MAX_MEMBERS;
 
-use crate::server::tools::resp::info_field;
+use crate::server::outbound::resp::info_field;
 
 /// The latest result from each address.
 pub(super) type Answers = BTreeMap<String, Result<Answer, Failure>>;

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use super::answer::{Answer, Answers, Failure};
 use super::{Report, Verdict, judging, previous};
 use crate::server::config::settings::Settings;
+use crate::server::outbound::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
+use crate::server::outbound::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
-use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 
 /// The pause between two polls of one server.
 const INTERVAL: Duration = Duration::from_millis(200);

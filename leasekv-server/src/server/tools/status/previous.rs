@@ -1,7 +1,7 @@
 //! Derives the fields of `INFO` that a server of 0.11.0 lacks, for a rolling upgrade. That release has these facts only
 //! in the table of `member list` and in `not_ready_reason`.
 
-use crate::server::tools::resp::info_field;
+use crate::server::outbound::resp::info_field;
 
 /// Adds the fields to `info`. `table` is empty if the server has redirected that request to its leader.
 pub(super) fn complete(info: &str, table: &str) -> String {

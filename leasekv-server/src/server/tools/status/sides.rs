@@ -19,7 +19,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::answer::{Answer, Answers, Failure};
-use crate::server::tools::resp::info_lines;
+use crate::server::outbound::resp::info_lines;
 
 /// Returns one copy of `answers` for each cluster. In each copy, the servers of the other clusters are marked as
 /// unreachable.

@@ -20,11 +20,11 @@ const MAX_BYTES: usize = 16 << 10;
 const MAX_INFO_BYTES: usize = 1 << 20;
 
 /// The error message for a connection on which a read or a write has timed out.
-pub(super) const NO_REPLY: &str = "it does not reply";
+pub(crate) const NO_REPLY: &str = "it does not reply";
 
 /// The longest wait in a [`survey`], which queries several servers concurrently. It is short, because the servers are
 /// queried only as an extra check, and some may be down.
-pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of reasons that [`Reported`] remembers.
 const MAX_REPORTED: usize = 256;
@@ -32,11 +32,11 @@ const MAX_REPORTED: usize = 256;
 /// The reasons for waiting that a tool has already printed. A tool tries the members in turn and gets the same errors
 /// repeatedly, so this set is used to print each only once.
 #[derive(Debug, Default)]
-pub(super) struct Reported(BTreeSet<String>);
+pub(crate) struct Reported(BTreeSet<String>);
 
 impl Reported {
     /// Adds a reason, and returns whether it is new. When the set is full, no reason counts as new.
-    pub(super) fn add(&mut self, reason: &str) -> bool {
+    pub(crate) fn add(&mut self, reason: &str) -> bool {
         self.0.len() < MAX_REPORTED && self.0.insert(reason.to_owned())
     }
 }
@@ -44,11 +44,11 @@ impl Reported {
 /// The addresses that have failed with [`RequestError::Tls`]. Retrying does not fix such an error, so a tool can give
 /// up as soon as every address has failed in this way.
 #[derive(Debug, Default)]
-pub(super) struct TlsFailures(BTreeSet<String>);
+pub(crate) struct TlsFailures(BTreeSet<String>);
 
 impl TlsFailures {
     /// Records a failure at `address`, and returns whether every address in `all` has now failed.
-    pub(super) fn add(&mut self, address: &str, all: &VecDeque<String>) -> bool {
+    pub(crate) fn add(&mut self, address: &str, all: &VecDeque<String>) -> bool {
         self.0.retain(|it| all.contains(it));
         self.0.insert(address.to_owned());
         all.iter().all(|it| self.0.contains(it))
@@ -56,13 +56,13 @@ impl TlsFailures {
 }
 
 /// Prints a warning to stderr, with control characters escaped.
-pub(super) fn warn(text: &str) {
+pub(crate) fn warn(text: &str) {
     let _ = writeln!(io::stderr(), "leasekv-server: warning: {}", printable(text));
 }
 
 /// The reason why a request has failed.
 #[derive(Debug)]
-pub(super) enum RequestError {
+pub(crate) enum RequestError {
     /// The server cannot be reached, or the connection has broken.
     Connection(String),
     /// The server uses TLS and the tool does not, or its certificate is not trusted.
@@ -73,7 +73,7 @@ pub(super) enum RequestError {
 
 /// The meaning of a server's error reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ErrorReply<'a> {
+pub(crate) enum ErrorReply<'a> {
     /// The leader has this address.
     Moved(&'a str),
     /// The request must be repeated, for this reason.
@@ -103,7 +103,7 @@ pub(super) enum ErrorReply<'a> {
 }
 
 impl ErrorReply<'_> {
-    pub(super) fn parse(error: &str) -> ErrorReply<'_> {
+    pub(crate) fn parse(error: &str) -> ErrorReply<'_> {
         match error.split_once(' ').unwrap_or((error, "")) {
             ("MOVED", rest) => {
                 rest.split_once(' ').map_or(ErrorReply::Other, |(_slot, leader)| ErrorReply::Moved(leader))
@@ -164,7 +164,7 @@ pub fn own_address(mut listen: SocketAddr) -> SocketAddr {
 }
 
 /// Resolves an address of the form "host:port".
-pub(super) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
+pub(crate) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     let (host, port) = address.rsplit_once(':').ok_or("it has no port")?;
     let host = host.trim_matches(['[', ']']);
     let port = port.parse::<u16>().map_err(|error| error.to_string())?;
@@ -188,7 +188,7 @@ fn ask_each<'a, T: Send + 'static>(
 
 /// Runs `ask` for all addresses concurrently, and returns the results that arrive within [`SURVEY_TIMEOUT`]. Returns no
 /// results if a thread cannot be started.
-pub(super) fn survey<'a, T: Send + 'static>(
+pub(crate) fn survey<'a, T: Send + 'static>(
     addresses: impl IntoIterator<Item = &'a String>,
     settings: &Settings,
     ask: fn(&str, &Settings) -> Option<T>,
@@ -199,7 +199,7 @@ pub(super) fn survey<'a, T: Send + 'static>(
 }
 
 /// A connection to a server, after authentication.
-pub(super) struct Server {
+pub(crate) struct Server {
     pub address: SocketAddr,
     pub client: Client,
     /// A second handle for the socket in `client`, used to change its timeout.
@@ -209,7 +209,7 @@ pub(super) struct Server {
 impl Server {
     /// Looks up an address of the form "host:port", and [connects](Self::connect) to the first of its IP addresses at
     /// which a server replies.
-    pub(super) fn resolve_and_connect(
+    pub(crate) fn resolve_and_connect(
         name: &str,
         settings: &Settings,
         timeout: Duration,
@@ -236,7 +236,7 @@ impl Server {
     /// - `name`: the server's advertised "host:port". With TLS, its certificate must be valid for this host, or be the
     ///   one in `--tls-cert`.
     /// - `timeout`: the timeout for connecting, and for each read or write.
-    pub(super) fn connect(
+    pub(crate) fn connect(
         address: SocketAddr,
         name: &str,
         settings: &Settings,
@@ -275,7 +275,7 @@ impl Server {
     }
 
     /// Changes the timeout for each read.
-    pub(super) fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+    pub(crate) fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.socket.set_read_timeout(Some(timeout))
     }
 
@@ -284,12 +284,12 @@ impl Server {
     /// # Errors
     ///
     /// The error in the reply, or the error of the connection.
-    pub(super) fn request(&mut self, words: &[&str]) -> Result<String, RequestError> {
+    pub(crate) fn request(&mut self, words: &[&str]) -> Result<String, RequestError> {
         self.request_up_to(words, MAX_BYTES)
     }
 
     /// Like [`request`](Self::request), for a bulk string of up to `max_bytes`.
-    pub(super) fn request_up_to(&mut self, words: &[&str], max_bytes: usize) -> Result<String, RequestError> {
+    pub(crate) fn request_up_to(&mut self, words: &[&str], max_bytes: usize) -> Result<String, RequestError> {
         self.client.send(&Vec::from_iter(words.iter().map(|word| word.as_bytes())))?;
         match self.client.reply(&Limits::text(max_bytes))? {
             Value::Error(problem) => Err(RequestError::Reply(problem)),
@@ -298,7 +298,7 @@ impl Server {
         }
     }
 
-    pub(super) fn info(&mut self, sections: &[&str]) -> Result<String, RequestError> {
+    pub(crate) fn info(&mut self, sections: &[&str]) -> Result<String, RequestError> {
         self.request_up_to(&[&["INFO"], sections].concat(), MAX_INFO_BYTES)
     }
 }

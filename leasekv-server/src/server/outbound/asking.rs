@@ -6,19 +6,17 @@
 //! internal command `LEASEKV.MEMBER`, such as `LIST`, `JOIN` or `TRANSFER`. A follower redirects it with `MOVED`, and
 //! the leader replies `TRYAGAIN` while the change is still in progress.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use log::{info, warn};
 
+use super::remote::{ErrorReply, Reported, RequestError, Server, TlsFailures};
 use crate::member::goal::HANDING_OVER;
 use crate::server::config::fatal::Fatal;
-use crate::server::config::settings::{Settings, read_address, read_id};
-use crate::server::process::bootstrap_risk;
+use crate::server::config::settings::{Settings, read_id};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::remote::{self, ErrorReply, Reported, RequestError, Server, TlsFailures, survey};
-use crate::server::tools::resp::info_field;
 use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
@@ -43,49 +41,6 @@ pub(crate) const MAX_ADDRESSES: usize = 64;
 /// The prefix of the error message for a request that has timed out. The last reason for waiting follows it.
 pub(super) const TIMED_OUT: &str = "timed out, and it is safe to try again: ";
 
-/// Sends an operator's membership request to the cluster, and returns the reply. `at` lists the addresses to try.
-/// During retries, `report` receives messages that explain the delay.
-///
-/// # Errors
-///
-/// An error message: a member refuses, or `timeout` has passed.
-pub fn submit(
-    at: Vec<String>,
-    request: &[&str],
-    settings: &Settings,
-    timeout: Duration,
-    report: impl Fn(&str),
-) -> Result<String, String> {
-    let mut cluster = ClusterClient::for_operator(at, settings, Instant::now() + timeout);
-    let list = cluster.submit_with_retries(&["LIST"], &report)?;
-    if request == ["LIST"] {
-        return Ok(list);
-    }
-    // Remember all members' addresses as fallbacks, in case the member that just answered fails or is removed.
-    cluster.addresses.extend(list.split_whitespace().filter_map(read_address));
-    if request == ["TRANSFER"] {
-        // Choose the successor once, so that a retry does not move the leader again.
-        let successor = cluster.submit_with_retries(&["SUCCESSOR"], &report)?;
-        return cluster.submit_with_retries(&["TRANSFER", &successor], &report);
-    }
-    let reply = cluster.submit_with_retries(request, &report)?;
-    if matches!(request, ["ADD" | "REPLACE", ..]) {
-        for warning in BTreeSet::from_iter(survey(BTreeSet::from_iter(&cluster.addresses), settings, bootstrap_warning))
-        {
-            remote::warn(&warning);
-        }
-    }
-    Ok(reply)
-}
-
-/// Asks a member for its [`bootstrap_risk::warning`]. That warning says that the member's options would let it start a
-/// second cluster if it lost its data directory. Each member must be asked, because only the member itself knows its
-/// options.
-fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
-    let info = Server::resolve_and_connect(address, settings, TIMEOUT).ok()?.info(&["replication"]).ok()?;
-    info_field(info.as_bytes(), bootstrap_risk::FIELD).map(str::to_owned)
-}
-
 /// Sends this learner's address to the cluster in `--join`, with a `MOVE` request. This is for a learner that has
 /// received nothing from the leader yet, possibly because it joined with a wrong address. The request runs on its own
 /// thread, and a failure is logged.
@@ -93,7 +48,7 @@ fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
 /// # Errors
 ///
 /// If the thread cannot be started.
-pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
+pub(crate) fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
     let (settings, address) = (settings.clone(), node.peers.own_address().to_owned());
     let id = node.identity.id.to_string();
     let expected = format!("{:032x}", node.identity.cluster);
@@ -115,7 +70,7 @@ pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
 /// # Errors
 ///
 /// An error message: the cluster cannot be reached or refuses, or the directory cannot be created.
-pub fn join(settings: &Settings) -> Result<(), String> {
+pub(crate) fn join(settings: &Settings) -> Result<(), String> {
     // Check that the data directory is usable before joining. Otherwise the cluster could end up with a learner that
     // never starts.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
@@ -158,9 +113,9 @@ fn parse_identity(reply: &str) -> Option<DirectoryOwner> {
 }
 
 /// A client that sends membership requests to the cluster, trying one member after another.
-pub(super) struct ClusterClient<'s> {
+pub(crate) struct ClusterClient<'s> {
     /// The members' addresses, in the order in which they are tried. Never empty.
-    addresses: VecDeque<String>,
+    pub addresses: VecDeque<String>,
     settings: &'s Settings,
     /// The deadline for the request, including all retries.
     until: Instant,
@@ -184,7 +139,7 @@ impl<'s> ClusterClient<'s> {
     }
 
     /// Like [`for_server`](Self::for_server), but fails at once if TLS fails at every address.
-    pub(super) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> ClusterClient<'s> {
+    pub(crate) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> ClusterClient<'s> {
         ClusterClient { tls_failures: Some(TlsFailures::default()), ..ClusterClient::for_server(at, settings, until) }
     }
 
@@ -200,7 +155,7 @@ impl<'s> ClusterClient<'s> {
 
     /// Sends `request` to one member after another, following redirects, until it succeeds, is rejected, or the
     /// deadline passes. `report` receives the reasons for waiting.
-    pub(super) fn submit_with_retries(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
+    pub(crate) fn submit_with_retries(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
         let request = [&[COMMAND], request].concat();
         let mut reported = (Instant::now(), String::new());
         let (mut reason, mut failures) = (String::new(), 0);

@@ -1,4 +1,4 @@
-//! The tools' blocking RESP client, and their parser of `INFO`.
+//! A blocking RESP client, and a parser of `INFO`.
 //!
 //! The client speaks RESP2. It also reads the RESP3 types that client tracking needs: null, pushes and maps. Pushes and
 //! maps are returned as flat lists. Text from a server is returned unchanged, so callers must escape it before
@@ -15,12 +15,12 @@ use crate::server::backup::requests::request;
 const TLS_ALERT: &[u8] = &[21, 3];
 
 /// The errors for a reply that has arrived, but cannot be read.
-pub(super) const TOO_LONG: &str = "its reply is too long";
-pub(super) const NOT_RESP: &str = "its reply is not in Redis' protocol";
+pub(crate) const TOO_LONG: &str = "its reply is too long";
+pub(crate) const NOT_RESP: &str = "its reply is not in Redis' protocol";
 
 /// The error for a server that has replied to plain text with a TLS alert.
 #[derive(Debug)]
-pub(super) struct UsesTls;
+pub(crate) struct UsesTls;
 
 impl fmt::Display for UsesTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -35,7 +35,7 @@ pub(crate) fn info_lines(info: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     info.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok()?.trim_end().split_once(':'))
 }
 
-pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
+pub(crate) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
     info_lines(info).find(|line| line.0 == name).map(|line| line.1)
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    pub(super) fn integer(&self) -> Option<i64> {
+    pub(crate) fn integer(&self) -> Option<i64> {
         match self {
             Value::Integer(number) => Some(*number),
             Value::Text(text) => str::from_utf8(text).ok()?.parse().ok(),
@@ -63,25 +63,25 @@ impl Value {
         }
     }
 
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         if let Value::Text(text) = self { text } else { &[] }
     }
 
-    pub(super) fn items(&self) -> &[Value] {
+    pub(crate) fn items(&self) -> &[Value] {
         if let Value::List(items) = self { items } else { &[] }
     }
 
     /// Looks up a name in a list of names and values.
-    pub(super) fn field(&self, name: &str) -> Option<&Value> {
+    pub(crate) fn field(&self, name: &str) -> Option<&Value> {
         let (pairs, _) = self.items().as_chunks();
         pairs.iter().find(|[other, _]| other.bytes() == name.as_bytes()).map(|[_, value]| value)
     }
 
-    pub(super) fn info_lines(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn info_lines(&self) -> impl Iterator<Item = (&str, &str)> {
         info_lines(self.bytes())
     }
 
-    pub(super) fn info(&self, name: &str) -> Option<&str> {
+    pub(crate) fn info(&self, name: &str) -> Option<&str> {
         info_field(self.bytes(), name)
     }
 
@@ -143,7 +143,7 @@ impl Client {
         self.send_encoded(&bytes)
     }
 
-    pub(super) fn send_encoded(&mut self, requests: &[u8]) -> io::Result<()> {
+    pub(crate) fn send_encoded(&mut self, requests: &[u8]) -> io::Result<()> {
         let wire = self.wire.get_mut();
         wire.write_all(requests).and_then(|()| wire.flush())
     }
@@ -155,7 +155,7 @@ impl Client {
     }
 
     /// Copies a reply that is a bulk string of any size into `to`, and returns its length.
-    pub(super) fn copy_bulk_string(&mut self, to: &mut impl Write) -> io::Result<u64> {
+    pub(crate) fn copy_bulk_string(&mut self, to: &mut impl Write) -> io::Result<u64> {
         let (b'$', _, Some(length @ 0..)) = self.read_line(&Limits::text(0))? else {
             return Err(io::Error::other(String::from_utf8_lossy(self.line.trim_ascii_end())));
         };

@@ -33,6 +33,8 @@ use std::time::{Duration, Instant};
 use log::info;
 
 use super::asking::{ClusterClient, TIMED_OUT, TIMEOUT, explain_error};
+use super::remote::{ErrorReply, RequestError, Server};
+use super::resp::{NOT_RESP, TOO_LONG, info_field};
 use crate::member::peers::split_brain::HAS_STOPPED;
 use crate::redis::number::hex;
 use crate::redis::{Kind, Spec, find};
@@ -42,8 +44,6 @@ use crate::server::config::settings::{Password, Settings};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::{COMMAND, State};
 use crate::server::storage::identity;
-use crate::server::tools::remote::{ErrorReply, RequestError, Server};
-use crate::server::tools::resp::{NOT_RESP, TOO_LONG, info_field};
 use leasekv::disk::DirectoryOwner;
 use leasekv::text::printable;
 
