@@ -10,10 +10,8 @@
 //! Safety and progress do not depend on the links being reliable. Loss merely costs a round trip more.
 
 use super::entry::Command;
-use super::message::{Body, Message, VoteRequest};
 use super::node::Consensus;
 use super::role::Role;
-use super::types::Term;
 use crate::id::Id;
 
 impl<C: Command> Consensus<C> {
@@ -29,16 +27,6 @@ impl<C: Command> Consensus<C> {
             leader.replicator.probe_again(peer);
         }
     }
-
-    /// A message that tests the links to a peer and back: a pre-vote request of term 0. It is outdated, so it changes
-    /// nothing, but the peer answers it. `None` if this replica may not send it yet.
-    pub fn echo_request(&self, to: Id) -> Option<Message<C>> {
-        let core = &self.core;
-        let request = Body::PreVote(VoteRequest { last: core.log.last(), leader_suspected: false });
-        let is_stored = core.write_tracker.is_incarnation_durable() || core.awaited_write().is_none();
-        let is_allowed = core.term > Term(0) && is_stored;
-        is_allowed.then(|| Message { term: Term(0), ..core.envelope(to, request).message })
-    }
 }
 
 #[cfg(test)]
@@ -47,8 +35,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::consensus::message::Append;
-    use crate::consensus::{Entry, Incarnation, Index, Members, Options, Payload, Time};
+    use crate::consensus::message::{Append, Body, Message};
+    use crate::consensus::{Entry, Incarnation, Index, Members, Options, Payload, Term, Time};
 
     /// Five of these fit into an append.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -189,14 +177,5 @@ mod tests {
         assert!(!votes_after(&[(&[1], 3), (&[2], 9)]));
         // A new leader's commit index may be behind that of its predecessor.
         assert!(!votes_after(&[(&[1], 2), (&[1, 1], 9)]));
-    }
-
-    #[test]
-    fn an_echo_request_is_answered_and_changes_nothing() {
-        let mut pair = Pair::new(0);
-        let request = pair.leader.echo_request(FOLLOWER).expect("it has a term");
-        pair.follower.receive(pair.now, LEADER, request);
-        assert_eq!(pair.follower.drain_outbox().count(), 1);
-        assert_eq!(pair.follower.leader(), Some(LEADER));
     }
 }

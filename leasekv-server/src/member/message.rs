@@ -1,5 +1,5 @@
 //! The messages that members exchange in addition to Raft's, mainly for [forwarding](super::forwarding) requests to the
-//! leader. They are sent only from log version 5 on.
+//! leader.
 //!
 //! Terms:
 //!
@@ -10,6 +10,7 @@
 //! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
 //!   and undoes them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +29,11 @@ use leasekv::id::Id;
 const PADDING_BYTES: usize = 16 << 10;
 
 /// A message between members that is not part of Raft. Any message may be lost, but a link does not reorder them.
+///
+/// The variants that serde skips are [encoded](Self::encode) as parcels without requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// To the leader: requests for the log. A parcel without requests carries one of several other messages, such as a
-    /// health report.
+    /// To the leader: requests for the log.
     Parcel(Parcel),
     /// To the leader: the sender has sent `sent` requests in this run. The leader responds if some are missing.
     Probe { run: u64, sent: u64 },
@@ -61,111 +63,123 @@ pub enum Message {
     Survey,
     /// From the leader: the response to `Survey`. For each member, the index of the last committed entry on its disk.
     Copies(Vec<(Id, Index)>),
-}
-
-/// Forwarded requests with consecutive numbers. The sender counts from 0 in each *run*, and `run` is that run's ID.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Parcel {
-    /// The only term in which these requests may enter the log.
-    pub(super) term: Term,
-    pub(super) run: u64,
-    /// The number of the first request.
-    pub(super) first: u64,
-    pub(super) items: Vec<Item>,
-    /// The encoded arguments of the writes.
-    #[serde(with = "bytes")]
-    pub(super) writes: Vec<u8>,
-    /// Optional extra data. It is encoded after the message, in the same frame, where release 0.3.0 ignores it.
+    /// From the leader: the keys that the scripts of [tracked](Parcel::tracked) requests have used. Each request is
+    /// identified by its run and its number.
     #[serde(skip)]
-    pub(crate) appendix: Option<Appendix>,
-}
-
-/// The message that a [`Parcel`] carries. In effect, the variants of this enum are further variants of [`Message`].
-///
-/// [`Message`] is a public enum, so adding a variant would be a breaking change. Newer messages are therefore encoded
-/// as parcels without requests, which earlier releases ignore. In such a parcel, `first` selects the kind of message,
-/// and `run` holds its value. The exception is `Accesses`, which is recognized by its appendix.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ParcelContent {
-    /// To the leader: requests for the log.
-    Requests(Parcel),
-    /// From the leader: the keys that scripts have used, in response to [`Appendix::Tracked`].
-    Accesses(Vec<(u64, u64, Accesses)>),
+    Accesses { term: Term, all: Vec<(u64, u64, Accesses)> },
     /// To the other followers: a health report, which says that the sender is serving its clients. `has_delay` means
     /// that it sees queueing delay on its link to the leader. See [`health`](super::health).
-    HealthReport { has_delay: bool },
+    #[serde(skip)]
+    HealthReport { term: Term, has_delay: bool },
     /// To the leader: a probe that is padded, so that it needs full-size packets.
-    PaddedProbe { number: u64 },
+    #[serde(skip)]
+    PaddedProbe { term: Term, number: u64 },
     /// From the leader: the echo of such a probe, with the same padding.
-    PaddedEcho { number: u64 },
+    #[serde(skip)]
+    PaddedEcho { term: Term, number: u64 },
     /// To any peer, as the first message on a new link: the sender's estimate of the clock by which keys expire,
-    /// extrapolated from an earlier term (the parcel's `term`). A peer measures by that clock how long its process was
-    /// frozen. An election can set the clock back, so a peer that was frozen during the election needs this value. See
+    /// extrapolated from the earlier `term`. A peer measures by that clock how long its process was frozen. An election
+    /// can set the clock back, so a peer that was frozen during the election needs this value. See
     /// `forwarding/freezes.rs`.
-    FormerTime { ms: u64 },
-    /// To any peer, once on each link, and to the leader after its [`Message::Survey`]: the last entry that the sender
-    /// has applied. Releases up to 0.11.0 never send it.
+    #[serde(skip)]
+    FormerTime { term: Term, ms: u64 },
+    /// To any peer, once on each link, and to the leader after its `Survey`: the last entry that the sender has
+    /// applied. Release 0.11.0 never sends it.
+    #[serde(skip)]
     Applied(Index),
     /// To the leader: the writes in this run that come from closed connections, from each connection's first script on.
-    /// Each has its number and its connection, and the numbers ascend. They are encoded in place of the writes.
+    /// Each has its number and its connection, and the numbers ascend.
+    #[serde(skip)]
     OfClosed { run: u64, writes: Vec<(u64, u64)> },
 }
 
-impl ParcelContent {
-    pub(super) fn of(parcel: Parcel) -> ParcelContent {
-        match (parcel.items.is_empty(), parcel) {
-            (_, Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => ParcelContent::Accesses(all),
-            (true, Parcel { first: 1, run, .. }) => ParcelContent::HealthReport { has_delay: run != 0 },
-            (true, Parcel { first: 2, run, .. }) => ParcelContent::PaddedProbe { number: run },
-            (true, Parcel { first: 3, run, .. }) => ParcelContent::PaddedEcho { number: run },
-            (true, Parcel { first: 4, run, .. }) => ParcelContent::FormerTime { ms: run },
-            (true, Parcel { first: 5, run, .. }) => ParcelContent::Applied(Index(run)),
-            (true, Parcel { first: 6, run, writes, .. }) => {
-                let pairs = writes.as_chunks().0.as_chunks().0.iter();
-                let writes = pairs.map(|[number, from]| (u64::from_le_bytes(*number), u64::from_le_bytes(*from)));
-                ParcelContent::OfClosed { run, writes: writes.collect() }
-            }
-            (_, parcel) => ParcelContent::Requests(parcel),
-        }
-    }
+/// Forwarded requests with consecutive numbers. The sender counts from 0 in each *run*, and `run` is that run's ID.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parcel {
+    /// The only term in which these requests may enter the log.
+    pub(crate) term: Term,
+    pub(crate) run: u64,
+    /// The number of the first request.
+    pub(crate) first: u64,
+    pub(crate) items: Vec<Item>,
+    /// The encoded arguments of the writes.
+    #[serde(with = "bytes")]
+    pub(crate) writes: Vec<u8>,
+    /// The ascending numbers of the requests whose replies may be cached.
+    #[serde(skip)]
+    pub(crate) tracked: Vec<u64>,
+    #[serde(skip)]
+    pub(crate) restrictions: Restrictions,
+}
 
-    pub(super) fn encode(self, term: Term) -> Message {
-        let (first, run, writes, appendix) = match self {
-            ParcelContent::Requests(parcel) => return Message::Parcel(Parcel { term, ..parcel }),
-            ParcelContent::Accesses(all) => (0, 0, Vec::new(), Some(Appendix::Accesses(all))),
-            ParcelContent::HealthReport { has_delay } => (1, has_delay.into(), Vec::new(), None),
-            ParcelContent::PaddedProbe { number } => (2, number, vec![0; PADDING_BYTES], None),
-            ParcelContent::PaddedEcho { number } => (3, number, vec![0; PADDING_BYTES], None),
-            ParcelContent::FormerTime { ms } => (4, ms, Vec::new(), None),
-            ParcelContent::Applied(index) => (5, index.0, Vec::new(), None),
-            ParcelContent::OfClosed { run, writes } => {
-                let numbers = writes.into_iter().flat_map(|(number, from)| [number, from]);
-                (6, run, numbers.flat_map(u64::to_le_bytes).collect(), None)
+/// What follows an encoded parcel, if anything does.
+#[derive(Serialize, Deserialize)]
+enum Appendix<'a> {
+    Tracked(Cow<'a, [u64]>),
+    Accesses(Cow<'a, [(u64, u64, Accesses)]>),
+    Restricted(Cow<'a, [u64]>, Cow<'a, Restrictions>),
+}
+
+impl Message {
+    /// Appends the message to `to`.
+    ///
+    /// A member closes the connection at an unknown variant, but ignores a parcel without requests. So the later
+    /// variants travel as such parcels: `first` selects the variant, and `run` holds its value.
+    pub(crate) fn encode(&self, to: Vec<u8>) -> postcard::Result<Vec<u8>> {
+        let empty =
+            |term, first, run, writes| Message::Parcel(Parcel { term, run, first, writes, ..Parcel::default() });
+        let carrier = match *self {
+            Message::Accesses { term, .. } => &empty(term, 0, 0, Vec::new()),
+            Message::HealthReport { term, has_delay } => &empty(term, 1, has_delay.into(), Vec::new()),
+            Message::PaddedProbe { term, number } => &empty(term, 2, number, vec![0; PADDING_BYTES]),
+            Message::PaddedEcho { term, number } => &empty(term, 3, number, vec![0; PADDING_BYTES]),
+            Message::FormerTime { term, ms } => &empty(term, 4, ms, Vec::new()),
+            Message::Applied(index) => &empty(Term(0), 5, index.0, Vec::new()),
+            Message::OfClosed { run, ref writes } => {
+                let numbers = writes.iter().flat_map(|&(number, from)| [number, from]);
+                &empty(Term(0), 6, run, numbers.flat_map(u64::to_le_bytes).collect())
             }
+            _ => self,
         };
-        Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes, appendix })
+        let appendix = match self {
+            Message::Accesses { all, .. } => Appendix::Accesses(all.into()),
+            Message::Parcel(Parcel { tracked, restrictions, .. }) if !restrictions.0.is_empty() => {
+                Appendix::Restricted(tracked.into(), Cow::Borrowed(restrictions))
+            }
+            Message::Parcel(Parcel { tracked, .. }) if !tracked.is_empty() => Appendix::Tracked(tracked.into()),
+            _ => return postcard::to_extend(carrier, to),
+        };
+        postcard::to_extend(&(carrier, appendix), to)
     }
-}
 
-/// Extra data in a parcel, for client-side caching and for users with restricted rights.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Appendix {
-    /// To the leader: the ascending numbers of the parcel's requests whose replies may be cached.
-    Tracked(Vec<u64>),
-    /// From the leader: the keys that the scripts of such requests have used. Each request is identified by its run and
-    /// its number.
-    Accesses(Vec<(u64, u64, Accesses)>),
-    /// To the leader, from log version 8 on: the same numbers as in `Tracked`, and the rights under which scripts must
-    /// run.
-    Restricted(Vec<u64>, Restrictions),
-}
-
-impl Appendix {
-    pub(super) fn for_leader(tracked: Vec<u64>, restrictions: Restrictions) -> Option<Appendix> {
-        match restrictions.0.is_empty() {
-            true => (!tracked.is_empty()).then_some(Appendix::Tracked(tracked)),
-            false => Some(Appendix::Restricted(tracked, restrictions)),
+    /// The reverse of [`encode`](Self::encode).
+    pub(crate) fn decode(bytes: &[u8]) -> postcard::Result<Message> {
+        let (mut parcel, rest) = match postcard::take_from_bytes(bytes)? {
+            (Message::Parcel(parcel), rest) => (parcel, rest),
+            (message, _) => return Ok(message),
+        };
+        let Parcel { term, run, first, .. } = parcel;
+        match (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()? {
+            Some(Appendix::Accesses(all)) => return Ok(Message::Accesses { term, all: all.into_owned() }),
+            Some(Appendix::Tracked(tracked)) => parcel.tracked = tracked.into_owned(),
+            Some(Appendix::Restricted(tracked, restrictions)) => {
+                (parcel.tracked, parcel.restrictions) = (tracked.into_owned(), restrictions.into_owned());
+            }
+            None => {}
         }
+        Ok(match (parcel.items.is_empty(), first) {
+            (true, 1) => Message::HealthReport { term, has_delay: run != 0 },
+            (true, 2) => Message::PaddedProbe { term, number: run },
+            (true, 3) => Message::PaddedEcho { term, number: run },
+            (true, 4) => Message::FormerTime { term, ms: run },
+            (true, 5) => Message::Applied(Index(run)),
+            (true, 6) => {
+                let pairs = parcel.writes.as_chunks().0.as_chunks().0.iter();
+                let writes = pairs.map(|[number, from]| (u64::from_le_bytes(*number), u64::from_le_bytes(*from)));
+                Message::OfClosed { run, writes: writes.collect() }
+            }
+            _ => Message::Parcel(parcel),
+        })
     }
 }
 
@@ -200,7 +214,7 @@ impl Restrictions {
 
 /// A request in a parcel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Item {
+pub(crate) enum Item {
     /// A placeholder for a request that only needs a position in the log, such as a read that follows a write. Its
     /// arguments are not sent.
     Placeholder,
@@ -231,52 +245,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_are_the_parcels_of_release_0_7_0() {
-        for (meaning, first, run, padding) in [
-            (ParcelContent::HealthReport { has_delay: false }, 1, 0, 0),
-            (ParcelContent::HealthReport { has_delay: true }, 1, 1, 0),
-            (ParcelContent::PaddedProbe { number: 77 }, 2, 77, 16_384),
-            (ParcelContent::PaddedEcho { number: 77 }, 3, 77, 16_384),
-        ] {
-            let parcel = Parcel { term: Term(5), run, first, items: vec![], writes: vec![0; padding], appendix: None };
-            assert_eq!(ParcelContent::of(parcel.clone()), meaning);
-            let requests = Parcel { items: vec![Item::Placeholder], ..parcel.clone() };
-            assert_eq!(ParcelContent::of(requests.clone()), ParcelContent::Requests(requests));
-            assert_eq!(meaning.encode(Term(5)), Message::Parcel(parcel));
+    fn messages_that_0_11_0_lacks_are_parcels_without_requests_which_it_ignores() -> postcard::Result<()> {
+        for message in [Message::Applied(Index(77)), Message::OfClosed { run: 9, writes: vec![(1, u64::MAX), (4, 2)] }]
+        {
+            let bytes = message.encode(Vec::new())?;
+            assert!(matches!(postcard::from_bytes(&bytes)?, Message::Parcel(parcel) if parcel.items.is_empty()));
+            assert_eq!(Message::decode(&bytes)?, message);
         }
-    }
-
-    #[test]
-    fn accesses_are_the_appendix_of_an_empty_parcel() {
-        let appendix = Some(Appendix::Accesses(Vec::new()));
-        let parcel = Parcel { term: Term(5), run: 0, first: 0, items: vec![], writes: vec![], appendix };
-        assert_eq!(ParcelContent::of(parcel.clone()), ParcelContent::Accesses(Vec::new()));
-        assert_eq!(ParcelContent::Accesses(Vec::new()).encode(Term(5)), Message::Parcel(parcel));
-    }
-
-    #[test]
-    fn later_messages_come_back_with_their_term_from_parcels_without_requests() {
-        for content in [
-            ParcelContent::FormerTime { ms: 77 },
-            ParcelContent::Applied(Index(77)),
-            ParcelContent::OfClosed { run: 9, writes: vec![(1, u64::MAX), (4, 2)] },
-        ] {
-            let Message::Parcel(parcel) = content.clone().encode(Term(5)) else { panic!("no parcel") };
-            assert!(parcel.items.is_empty(), "earlier releases ignore only such a parcel");
-            assert_eq!((parcel.term, ParcelContent::of(parcel)), (Term(5), content));
-        }
+        Ok(())
     }
 
     #[test]
     fn each_restricted_request_keeps_its_label_and_rights() {
         let (mut restrictions, rights) = (Restrictions::default(), Arc::new(Rights::default()));
-        assert_eq!(Appendix::for_leader(vec![], restrictions.clone()), None);
-        assert_eq!(Appendix::for_leader(vec![4], restrictions.clone()), Some(Appendix::Tracked(vec![4])));
         for (number, label, rights) in [(1, "a", Some(&rights)), (2, "b", None), (3, "c", Some(&rights))] {
             restrictions.add(number, &Requester { label: label.to_owned(), rights: rights.cloned() });
         }
-        let appendix = Appendix::for_leader(vec![4], restrictions.clone());
-        assert_eq!(appendix, Some(Appendix::Restricted(vec![4], restrictions.clone())));
         let all = restrictions.by_number();
         let all = all.iter().map(|(number, it)| (*number, &*it.label, it.rights.as_ref()));
         assert_eq!(Vec::from_iter(all), [(1, "a", Some(&rights)), (3, "c", Some(&rights))]);

@@ -84,8 +84,7 @@ fn consensus_options() -> consensus::Options {
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
             // This timeout detects a leader that hangs with its connections still open. 600 ms keeps failover under a
-            // second. Do not go lower: the timeout should span three heartbeats, and during an upgrade the leader may
-            // run an early 0.1.0, which sends one only every 200 ms.
+            // second.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::member::log::Core;
-use crate::member::message::{Message, ParcelContent};
+use crate::member::message::Message;
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 
@@ -44,7 +44,7 @@ impl Copies {
 /// What the members tell each other about the entries that they have applied.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedReports {
-    /// The last report on each peer's present connection. A peer of release 0.11.0 or earlier has none.
+    /// The last report on each peer's present connection. A peer of release 0.11.0 has none.
     pub(super) received: BTreeMap<Id, Index>,
     /// The peers that have had a report on the present link, and have not asked for another. The first report only
     /// shows the peer that this member answers such questions.
@@ -55,7 +55,7 @@ impl AppliedReports {
     /// Adds the reports that are due to `outbox`.
     pub(super) fn send(&mut self, core: &Core, outbox: &mut Vec<(Id, Message)>) {
         for peer in core.consensus.members().peers().iter().filter(|peer| self.informed.insert(**peer)) {
-            outbox.push((*peer, ParcelContent::Applied(core.applied()).encode(core.consensus.term())));
+            outbox.push((*peer, Message::Applied(core.applied())));
         }
     }
 

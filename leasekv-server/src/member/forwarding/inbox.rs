@@ -41,7 +41,7 @@ use crate::budget::Budget;
 use crate::member::clients::Load;
 use crate::member::clients::tracking::Accesses;
 use crate::member::log::batch::{Batch, unpack_all};
-use crate::member::message::{Appendix, Item, Parcel};
+use crate::member::message::{Item, Parcel};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
@@ -79,7 +79,7 @@ struct AcceptedParcel {
     /// The size of the whole parcel, the memory that it may add, and whether it has an expensive request such as a
     /// script.
     load: Load,
-    /// The numbers of the requests whose replies a client may cache. See [`Appendix::Tracked`].
+    /// The numbers of the requests whose replies a client may cache.
     tracked: Vec<u64>,
     /// The users with restricted rights who have sent scripts, by the numbers of their requests.
     requesters: BTreeMap<u64, Arc<Requester>>,
@@ -122,7 +122,7 @@ pub(crate) struct Inbox {
     slow_parcels_went_last: bool,
     /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
-    /// The contents of the next [`Appendix::Accesses`] for each member.
+    /// The contents of the next [`Message::Accesses`](crate::member::message::Message::Accesses) for each member.
     pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,
     /// The size of the accesses that the current trial has added to `accesses`.
     access_bytes: usize,
@@ -158,7 +158,7 @@ impl Inbox {
 
     /// Queues a parcel if it is of this term, and continues its run without a gap. Otherwise drops it.
     pub(super) fn accept(&mut self, from: Id, parcel: Parcel) {
-        let Parcel { term, run, first, items, writes, appendix } = parcel;
+        let Parcel { term, run, first, items, writes, tracked, restrictions } = parcel;
         // `makes` is `true` only in tests that switch on a deliberate bug.
         let is_of_term = Some(term) == self.term || makes(Mistake::NoTermCheck);
         let is_next = first == self.expected(run) || first > self.expected(run) && makes(Mistake::AcceptGaps);
@@ -171,12 +171,8 @@ impl Inbox {
         self.accepted.insert(run, first + items.len() as u64);
         self.bytes += load.bytes;
         let next = Ticket { run, number: first };
-        let (tracked, requesters) = match appendix {
-            Some(Appendix::Restricted(tracked, restrictions)) => (tracked, restrictions.by_number()),
-            Some(Appendix::Tracked(tracked)) => (tracked, BTreeMap::new()),
-            Some(Appendix::Accesses(_)) | None => Default::default(),
-        };
-        let requesters = requesters.into_iter().map(|(number, requester)| (number, Arc::new(requester))).collect();
+        let requesters = restrictions.by_number().into_iter();
+        let requesters = requesters.map(|(number, requester)| (number, Arc::new(requester))).collect();
         let (items, closed, dropped) = (items.into(), BTreeMap::new(), BTreeSet::new());
         let parcel =
             AcceptedParcel { next, items, writes, logged_bytes: 0, load, tracked, requesters, closed, dropped };
@@ -516,7 +512,7 @@ mod tests {
             first,
             items: vec![Item::Placeholder, Item::Resp2Write],
             writes,
-            appendix: None,
+            ..Parcel::default()
         }
     }
 

@@ -63,7 +63,6 @@ use ::log::{info, warn};
 use super::clients::{Clients, ConnectionId, Interest, Request, Requests, Submitted};
 use super::health::{HealthCheck, Turn};
 use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
-use super::message::ParcelContent;
 use super::peers::handshake::DiskState;
 use super::peers::{LinkState, Peers};
 use crate::redis::Protocol;
@@ -168,7 +167,7 @@ impl Forwarding {
             // Send the log time according to the previous term first, because the peer may need it to detect that it
             // was frozen (see `freezes`). The outbox may still hold a ReadIndex response for the peer, and that
             // response would let the peer forward requests from before the freeze.
-            self.outbox.insert(0, (peer, ParcelContent::FormerTime { ms }.encode(term)));
+            self.outbox.insert(0, (peer, Message::FormerTime { term, ms }));
         }
     }
 
@@ -249,20 +248,16 @@ impl Forwarding {
         let Forwarding { origin, inbox, health, reported_commit, .. } = self;
         let accepts_requests = accepts_requests && inbox.term.is_some();
         match message {
-            Message::Parcel(parcel @ Parcel { term, .. }) => match ParcelContent::of(parcel) {
-                ParcelContent::Requests(_) | ParcelContent::PaddedProbe { .. } if !accepts_requests => {}
-                ParcelContent::Requests(parcel) => inbox.accept(from, parcel),
-                ParcelContent::Accesses(all) => origin.note_accesses(all),
-                ParcelContent::HealthReport { has_delay } => health.note_report(from, term, has_delay, core.now()),
-                ParcelContent::PaddedProbe { number } => {
-                    self.outbox.push((from, ParcelContent::PaddedEcho { number }.encode(term)))
-                }
-                ParcelContent::PaddedEcho { number } => health.note_echo(from, number, core.now()),
-                ParcelContent::FormerTime { ms } => self.freezes.note_time(term, ms, core.now()),
-                ParcelContent::Applied(index) => _ = self.applied.received.insert(from, index),
-                ParcelContent::OfClosed { run, writes } => inbox.note_closed(run, writes),
-            },
-            Message::Probe { .. } | Message::Question { .. } if !accepts_requests => {}
+            Message::Parcel(_) | Message::PaddedProbe { .. } | Message::Probe { .. } | Message::Question { .. }
+                if !accepts_requests => {}
+            Message::Parcel(parcel) => inbox.accept(from, parcel),
+            Message::Accesses { all, .. } => origin.note_accesses(all),
+            Message::HealthReport { term, has_delay } => health.note_report(from, term, has_delay, core.now()),
+            Message::PaddedProbe { term, number } => self.outbox.push((from, Message::PaddedEcho { term, number })),
+            Message::PaddedEcho { number, .. } => health.note_echo(from, number, core.now()),
+            Message::FormerTime { term, ms } => self.freezes.note_time(term, ms, core.now()),
+            Message::Applied(index) => _ = self.applied.received.insert(from, index),
+            Message::OfClosed { run, writes } => inbox.note_closed(run, writes),
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
                 if expected < sent {
@@ -477,7 +472,7 @@ impl Forwarding {
         // Send the keys that scripts have used before `Message::Committed`. The origin needs them for client-side
         // caching when it applies the scripts' entry.
         for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
-            self.send(member, ParcelContent::Accesses(accesses).encode(core.consensus.term()), core, clients);
+            self.send(member, Message::Accesses { term: core.consensus.term(), all: accesses }, core, clients);
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (Forwarding { inbox, outbox, .. }, commit) = (&mut *self, core.last_committed());

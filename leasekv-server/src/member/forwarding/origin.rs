@@ -56,7 +56,7 @@ use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
 use crate::member::clients::{Clients, ConnectionId, EndedRun, Interest, NOBODY, Submitted, may_wait};
 use crate::member::log::Core;
-use crate::member::message::{Appendix, Item, Message, Parcel, ParcelContent, Restrictions};
+use crate::member::message::{Item, Message, Parcel, Restrictions};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
@@ -340,8 +340,7 @@ impl Origin {
             }
         }
         run.ever_sent = run.ever_sent.max(run.sent);
-        let appendix = Appendix::for_leader(tracked, restrictions);
-        Some(Parcel { term, run: run.id, first, items, writes, appendix })
+        Some(Parcel { term, run: run.id, first, items, writes, tracked, restrictions })
     }
 
     pub(super) fn free_spare_buffers(&mut self) {
@@ -399,7 +398,7 @@ impl Origin {
             }
             connections.contains(&connection).then_some((number, connection.0))
         }));
-        (!writes.is_empty()).then(|| ParcelContent::OfClosed { run: run.id, writes }.encode(run.term))
+        (!writes.is_empty()).then_some(Message::OfClosed { run: run.id, writes })
     }
 
     /// Drops the read-only scripts of closed connections that are ready to run, with the other reads of those

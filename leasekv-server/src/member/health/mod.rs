@@ -88,7 +88,7 @@ use std::mem::replace;
 use std::time::Duration;
 
 use super::log::MAX_TURN_GAP;
-use super::message::{Message, ParcelContent};
+use super::message::Message;
 use leasekv::consensus::{Members, Term, Time};
 use leasekv::id::Id;
 use probes::LinkMeasurements;
@@ -377,7 +377,7 @@ impl HealthCheck {
             self.report_at = now + REPORT_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
             let has_delay = link.queue_time > REPORTED_QUEUE_TIME;
-            outbox.extend(others.map(|id| (*id, ParcelContent::HealthReport { has_delay }.encode(link.term))));
+            outbox.extend(others.map(|id| (*id, Message::HealthReport { term: link.term, has_delay })));
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::mem::replace;
 use std::time::Duration;
 
-use crate::member::message::{Message, ParcelContent};
+use crate::member::message::Message;
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
@@ -120,7 +120,7 @@ impl LinkMeasurements {
         let number = self.seed.wrapping_add(now.since_epoch().as_millis() as u64);
         if is_padded {
             self.probe_at = now + PADDED_INTERVAL;
-            outbox.push((self.leader, ParcelContent::PaddedProbe { number }.encode(self.term)));
+            outbox.push((self.leader, Message::PaddedProbe { term: self.term, number }));
         }
         // A leader on an older release must echo the small probe too. So the probe reuses an existing message, which
         // detects lost forwarded requests. That message names a *run* (a numbered sequence of requests), and says how

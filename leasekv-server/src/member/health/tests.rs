@@ -72,7 +72,7 @@ fn changes_of(verdict: fn(&HealthCheck, Time) -> bool, phases: &[(usize, Second)
         for (_, message) in outbox {
             match message {
                 Message::Probe { run, .. } if second.has_echoes => health.note_echo(leader, run, now),
-                Message::Parcel(_) if !second.passes_padding => break,
+                Message::PaddedProbe { .. } | Message::HealthReport { .. } if !second.passes_padding => break,
                 _ => {}
             }
         }
@@ -215,12 +215,12 @@ fn a_healthy_peer_distinguishes_queueing_from_distance() {
             for (_, message) in outbox {
                 match message {
                     Message::Probe { run, .. } => echoes.push((ms + round_trips.next().expect("a cycle"), run)),
-                    Message::Parcel(parcel) => last = Some(ParcelContent::of(parcel)),
+                    Message::HealthReport { has_delay, .. } => last = Some(has_delay),
                     _ => {}
                 }
             }
         }
-        last.expect("a health report") == ParcelContent::HealthReport { has_delay: true }
+        last.expect("a health report")
     };
     assert!(!has_delay(&[300, 340]));
     assert!(!has_delay(&[10, 10, 10, 10, 10, 10, 10, 200]));
@@ -362,7 +362,7 @@ fn a_healthy_peer_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
         let (mut link, mut outbox) = (probed(0), Vec::new());
         (link.echoed_sent_at, link.queue_time) = (Some(at(0)), Duration::from_millis(queue_ms));
         HealthCheck { link: Some(link), ..HealthCheck::new(0) }.update(turn, &mut outbox);
-        let expected = has_delay.map(|has_delay| (PEER, ParcelContent::HealthReport { has_delay }.encode(Term(1))));
+        let expected = has_delay.map(|has_delay| (PEER, Message::HealthReport { term: Term(1), has_delay }));
         assert_eq!(outbox.into_iter().find(|(to, _)| *to != LEADER), expected, "{turn:?}");
     }
 }

@@ -32,48 +32,33 @@ impl Peers {
     /// handshake has an address. A server sends its address only if its log has a cluster configuration, as the log of
     /// a joined member does. Whether the sender belongs to this cluster is checked later, by `receive_handshake`. Once
     /// `2 * MAX_MEMBERS` peers are known, no more such senders are admitted.
-    pub fn may_be_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
+    pub fn may_be_member(&self, from: Id, handshake: &Handshake) -> bool {
         let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
-        self.knows(from)
-            || handshake
-                .is_some_and(|sent| self.removed.contains(&from) || is_other && has_room && sent.address.is_some())
+        self.knows(from) || self.removed.contains(&from) || is_other && has_room && handshake.address.is_some()
     }
 
     /// Accepts or rejects a peer's handshake, and returns the answer to send.
-    ///
-    /// A peer that runs the early 0.1.0 release sends no handshake, so `handshake` is `None`. If such a peer is
-    /// accepted, it gets no answer, and the result is `None`.
-    pub fn receive_handshake(&mut self, from: Id, handshake: Option<&Handshake>) -> Option<HandshakeResponse> {
+    pub fn receive_handshake(&mut self, from: Id, handshake: &Handshake) -> HandshakeResponse {
         let refusal = self.refusal_reason(from, handshake);
-        let is_stale_handshake = handshake.is_some_and(|handshake| self.is_stale_handshake(from, handshake));
+        let is_stale_handshake = self.is_stale_handshake(from, handshake);
         match (refusal, self.peers.get_mut(&from)) {
             (None, _) => self.accept(from, handshake),
             (Some(_), None) => {}
             // Do not record the rejection of a delayed handshake. A recorded rejection has no effect while the peer is
             // connected, but it would take effect as soon as the peer's working connection ended.
             (Some(_), Some(peer)) if is_stale_handshake && peer.is_connected => {}
-            (Some(_), Some(peer)) => {
-                // `peer.rejected` is this member's verdict on the peer. `peer.answer.refusal` is the peer's verdict on
-                // this member.
-                peer.rejected = refusal;
-                // If the peer's answer had no lineage, this member could not tell which cluster it came from. The peer
-                // has now turned out to belong to another cluster, so a rejection in that answer is void.
-                if peer.answer.lacks_lineage && peer.active_rejection() == Some(Refusal::Stranger) {
-                    peer.answer.refusal = None;
-                }
-            }
+            (Some(_), Some(peer)) => peer.rejected = refusal,
         }
         if refusal != Some(Refusal::Removed) {
-            self.note_peer_has_log(handshake.is_some_and(|sent| sent.state.has_log));
+            self.note_peer_has_log(handshake.state.has_log);
         }
-        (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
+        HandshakeResponse { refusal, lineage: self.lineage() }
     }
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
-    fn refusal_reason(&self, from: Id, handshake: Option<&Handshake>) -> Option<Refusal> {
-        let relation = handshake.map_or(Relation::Unknown, |sent| self.relation(from, &sent.caller_lineage()));
-        let is_foreign = match relation {
+    fn refusal_reason(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
+        let is_foreign = match self.relation(from, &handshake.lineage) {
             Relation::Strangers => return Some(Refusal::Stranger),
             // A single server may run on an old copy of its directory from before its cluster grew, and may have
             // committed a new cluster ID since. Its former peers then look forked: they have another cluster ID, but
@@ -84,8 +69,7 @@ impl Peers {
             Relation::Unknown => self.committed_id.is_some() && !self.may_be_lagging_member(from, handshake),
             Relation::SameCluster => false,
         };
-        let lost = handshake.and_then(|sent| self.lost_data(from, sent));
-        lost.or(is_foreign.then_some(Refusal::Stranger))
+        self.lost_data(from, handshake).or(is_foreign.then_some(Refusal::Stranger))
     }
 
     /// Whether this server's log names no other member.
@@ -94,12 +78,7 @@ impl Peers {
     }
 
     /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
-    fn may_be_lagging_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
-        // Neither the early nor the late build of release 0.1.0 sends a lineage. This function is called only once a
-        // cluster ID is committed. That release cannot read a log with a cluster ID, so the sender cannot be a member.
-        let Some(handshake) = handshake.filter(|sent| sent.lineage.is_some()) else {
-            return false;
-        };
+    fn may_be_lagging_member(&self, from: Id, handshake: &Handshake) -> bool {
         let knows_its_stamp = self.peers.get(&from).is_some_and(|peer| peer.directory.stamp.is_some());
         let is_peer_without_later_term = self.members.is_peer(from) && handshake.log.term <= self.log.term;
         // The sender may be a member if its log is empty, if it has taken part here before, or if it is in the
@@ -134,26 +113,25 @@ impl Peers {
     pub(crate) fn is_stale_handshake(&self, from: Id, handshake: &Handshake) -> bool {
         let stamps = self.peers.get(&from).and_then(|peer| peer.directory.stamp).zip(handshake.history.stamp());
         stamps.is_some_and(|(known, sent)| known.is_of_same_start(&sent))
-            && matches!(self.refusal_reason(from, Some(handshake)), Some(Refusal::OldCopy | Refusal::Emptied))
+            && matches!(self.refusal_reason(from, handshake), Some(Refusal::OldCopy | Refusal::Emptied))
     }
 
     /// Whether this handshake would be accepted in place of another process of `from` that is still connected.
     pub fn would_displace(&self, from: Id, handshake: &Handshake) -> bool {
         let connected = self.peers.get(&from).filter(|peer| peer.is_connected && peer.process.start.is_some());
         connected.is_some_and(|peer| handshake.history.stamp().is_some_and(|stamp| !peer.process.has_sent(&stamp)))
-            && self.refusal_reason(from, Some(handshake)).is_none()
+            && self.refusal_reason(from, handshake).is_none()
     }
 
-    fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
+    fn accept(&mut self, from: Id, handshake: &Handshake) {
         let peer = self.peers.entry(from).or_default();
         (peer.rejected, peer.stranger_called_at) = (None, None);
         let was_connected = std::mem::replace(&mut peer.is_connected, true);
-        let process = handshake.map_or_else(Process::default, |sent| Process {
-            start: sent.history.stamp(),
-            address: sent.address.clone(),
-            version: Some(sent.version),
-            has_lineage: sent.lineage.is_some(),
-        });
+        let process = Process {
+            start: handshake.history.stamp(),
+            address: handshake.address.clone(),
+            version: Some(handshake.version),
+        };
         if was_connected && process.start.is_some_and(|stamp| peer.process.has_sent(&stamp)) {
             // The same process is already connected, so this handshake may be a delayed one with an outdated status.
             // Ignore that status. If the handshake is current, a status update follows it.
@@ -162,14 +140,14 @@ impl Peers {
         }
         let before = std::mem::replace(&mut peer.process, process);
         peer.displaced = was_connected.then_some(before);
-        (peer.state, peer.disk) = (handshake.map(|it| it.state), DiskState::Works);
-        let origin = handshake.and_then(|it| it.history.origin());
+        (peer.state, peer.disk) = (Some(handshake.state), DiskState::Works);
+        let origin = handshake.history.origin();
         if origin.is_some() && origin != peer.directory.origin {
             // The peer has a different directory than before. Its handshake was accepted nevertheless, so the peer must
             // have lost the old directory before the cluster had a log. Forget the stamp of the old directory.
             if peer.directory.origin.is_some() {
                 peer.directory.stamp = None;
-                let is_new_cluster = !self.status.has_log && peer.state.is_some_and(|it| !it.has_log);
+                let is_new_cluster = !self.status.has_log && !handshake.state.has_log;
                 self.emptied.extend(is_new_cluster.then_some(from));
             }
             peer.directory.origin = origin;

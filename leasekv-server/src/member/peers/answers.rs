@@ -14,7 +14,7 @@
 use super::former;
 use super::handshake::{Handshake, HandshakeResponse, Refusal};
 use super::lineage::Relation;
-use super::problem::{Problem, refusal_message};
+use super::problem::Problem;
 use super::state::Peers;
 use leasekv::id::Id;
 
@@ -27,45 +27,34 @@ impl Peers {
             state: self.status,
             log: self.log,
             address: self.is_configured.then(|| self.address.clone()),
-            lineage: Some(self.lineage()),
+            lineage: self.lineage(),
         }
     }
 
-    /// Handles a peer's answer to this member's handshake. `None` counts as acceptance, because the early 0.1.0 release
-    /// sends no answer.
+    /// Handles a peer's answer to this member's handshake.
     ///
     /// # Errors
     ///
     /// The reason, if the peer has rejected this member or is a stranger.
-    pub fn receive_response(&mut self, from: Id, answer: Option<&HandshakeResponse>) -> Result<(), String> {
-        let refusal = answer.and_then(|answer| answer.refusal);
-        let theirs = answer.and_then(|answer| answer.lineage.as_ref());
-        let relation = theirs.map(|theirs| self.relation(from, theirs));
+    pub fn receive_response(&mut self, from: Id, answer: &HandshakeResponse) -> Result<(), String> {
+        let (refusal, relation) = (answer.refusal, self.relation(from, &answer.lineage));
         // A joining member receives its first log entries before the entry with the cluster's ID. During that time, a
         // peer that does not know about the new member yet rejects it as a stranger. A retry will succeed.
         let is_joining = !self.members.is_voter(self.members.own_id());
         self.peer(from).answer.is_refusal_temporary = refusal == Some(Refusal::Stranger)
-            && (relation == Some(Relation::SameCluster) || relation == Some(Relation::Unknown) && is_joining);
+            && (relation == Relation::SameCluster || relation == Relation::Unknown && is_joining);
         let is_stranger = match relation {
-            Some(Relation::Strangers) => true,
-            Some(Relation::Forked) => !self.is_single(),
-            Some(Relation::SameCluster | Relation::Unknown) => false,
-            // The peer runs release 0.1.0, which sends no lineage and cannot read a log with a cluster ID. So the peer
-            // is a stranger if this cluster has an ID. It is also a stranger if this member has rejected its handshake
-            // as a stranger's.
-            None => self.committed_id.is_some() || self.peer(from).active_rejection() == Some(Refusal::Stranger),
+            Relation::Strangers => true,
+            Relation::Forked => !self.is_single(),
+            Relation::SameCluster | Relation::Unknown => false,
         };
         let peer = self.peer(from);
         peer.answer.is_from_stranger = is_stranger || refusal == Some(Refusal::Stranger);
         if peer.answer.is_from_stranger {
-            return Err(match theirs {
-                Some(_) => Problem::Stranger(from).to_string(),
-                None => refusal_message(from, Refusal::Stranger),
-            });
+            return Err(Problem::Stranger(from).to_string());
         }
         peer.answer.refusal = refusal;
-        peer.answer.lacks_lineage = theirs.is_none();
-        peer.answer.is_recovered = answer == Some(&former::removal_response());
+        peer.answer.is_recovered = *answer == former::removal_response();
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }

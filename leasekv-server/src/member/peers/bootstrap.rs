@@ -3,7 +3,6 @@
 //! A member with an empty log may be new, or may have lost its data directory. So it may bootstrap a new cluster only
 //! if no other member has data.
 
-use super::handshake::Status;
 use super::peer::{LinkState, Peer};
 use super::state::Peers;
 use leasekv::consensus::Time;
@@ -44,16 +43,6 @@ impl Peers {
         if has_log && !self.is_bootstrapped {
             self.is_bootstrapped = true;
             self.save_schedule.has_new_history = true;
-        }
-    }
-
-    /// Records whether a peer's Raft message shows that the peer has log entries. Has an effect only if the peer runs
-    /// the early 0.1.0 release, which sends no status updates.
-    pub fn note_message(&mut self, from: Id, has_log: bool) {
-        let peer = self.peer(from);
-        if peer.process.version.is_none() {
-            peer.state = Some(Status { has_log, lacks_room: false });
-            self.note_peer_has_log(has_log);
         }
     }
 }

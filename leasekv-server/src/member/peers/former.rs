@@ -2,8 +2,7 @@
 //!
 //! `member recover` makes one member a new cluster. The other members of the old cluster may come back and form a
 //! majority, and then two clusters would serve. But those members still connect to the recovered member, which
-//! recognizes them and responds that they were removed. That response makes their processes exit, even if they run an
-//! earlier release.
+//! recognizes them and responds that they were removed. That response makes their processes exit.
 //!
 //! A former member is recognized by its [*lineage*](super::lineage), which it sends in its handshake: the random ID of
 //! its cluster, and the IDs of the data directories that it knows.
@@ -48,8 +47,7 @@ impl FormerClusters {
     /// Whether the connecting server `from` belongs to a former cluster of the member `own`. The cluster ID in its
     /// header is not enough, because unrelated clusters may share it. So the lineage must match too.
     pub(super) fn include(&self, own: Id, from: Id, cluster: u128, handshake: &Handshake) -> bool {
-        let theirs = handshake.caller_lineage();
-        self.0.iter().any(|(id, lineage)| *id == cluster && lineage.proves_same_cluster(own, from, &theirs))
+        self.0.iter().any(|(id, lineage)| *id == cluster && lineage.proves_same_cluster(own, from, &handshake.lineage))
     }
 }
 
@@ -57,5 +55,5 @@ impl FormerClusters {
 /// current lineage, the receiver could take the recovered member for a member of another cluster, and ignore the
 /// response.
 pub(crate) fn removal_response() -> HandshakeResponse {
-    HandshakeResponse { refusal: Some(Refusal::Removed), lineage: Some(Lineage::default()) }
+    HandshakeResponse { refusal: Some(Refusal::Removed), lineage: Lineage::default() }
 }

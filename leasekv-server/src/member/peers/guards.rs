@@ -51,7 +51,7 @@ impl Peers {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.stranger_called_at = Some(now);
         }
-        if handshake.caller_lineage().recognizes(self.members.own_id(), &self.lineage()) == Some(false) {
+        if handshake.lineage.recognizes(self.members.own_id(), &self.lineage()) == Some(false) {
             self.evidence.forgotten_peer = Some((from, now));
         }
     }

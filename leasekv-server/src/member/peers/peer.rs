@@ -30,9 +30,9 @@ pub(super) struct Peer {
     pub rejected: Option<Refusal>,
     /// When a member of another cluster, with a non-empty log, last connected under the peer's ID.
     pub stranger_called_at: Option<Time>,
-    /// The peer's last known status. Inferred from Raft messages if the peer's release is too old to report a status.
+    /// The peer's last known status.
     pub state: Option<Status>,
-    /// The last state that the peer has reported for its disk. Releases up to 0.3.0 report none.
+    /// The last state that the peer has reported for its disk.
     pub disk: DiskState,
     /// The peer's report of the log time, which is the clock by which keys expire, and when the report arrived.
     pub time: Option<(TimeReport, Time)>,
@@ -81,9 +81,6 @@ pub enum LinkState {
 pub(super) struct Answer {
     /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     pub refusal: Option<Refusal>,
-    /// Whether the last answer had no lineage, because the peer runs release 0.1.0. Nothing then shows whether the
-    /// answer came from this cluster.
-    pub lacks_lineage: bool,
     /// Whether the last answer came from a member of another cluster.
     pub is_from_stranger: bool,
     /// Whether the peer has just rejected this member only because its handshake lacked the cluster's ID.
@@ -104,7 +101,7 @@ pub(super) struct Directory {
     pub acknowledged: LogEnd,
 }
 
-/// What a peer's process has announced in its handshake. All fields are empty if the peer has sent no handshake.
+/// What a peer's process has announced in its handshake. All fields are empty until the peer has connected.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Process {
     /// The version stamp in the handshake, which identifies the process by its startup.
@@ -112,8 +109,6 @@ pub(super) struct Process {
     pub address: Option<String>,
     /// The highest log format version that the process supports.
     pub version: Option<u32>,
-    /// Whether the handshake had a lineage, which shows that the peer runs release 0.2.0 or later.
-    pub has_lineage: bool,
 }
 
 impl Process {

@@ -31,6 +31,7 @@ impl Peers {
             moment: self.history.stamp().filter(|_| self.takes_part(now)),
             state: self.status,
             failover_term: self.failover_to_send.take(),
+            disk: self.disk,
         };
         let has_changed = self.last_sent_status != Some(update);
         self.last_sent_status = Some(update);
@@ -39,7 +40,8 @@ impl Peers {
 
     /// Handles a status update from another member.
     pub fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
-        self.peer(from).state = Some(update.state);
+        let peer = self.peer(from);
+        (peer.state, peer.disk) = (Some(update.state), update.disk);
         self.note_peer_has_log(update.state.has_log);
         self.failover_received = self.failover_received.max(update.failover_term);
         // Before the first election, a peer has no vote or entry that it could lose, so its stamp is not recorded.
@@ -80,14 +82,7 @@ impl Peers {
 
     /// Sets the state of this member's disk, which the next status update reports.
     pub(crate) fn set_disk(&mut self, disk: DiskState) {
-        if std::mem::replace(&mut self.disk, disk) != disk {
-            self.last_sent_status = None;
-        }
-    }
-
-    /// Records the state of a peer's disk, which has come with a status update.
-    pub(crate) fn note_disk(&mut self, from: Id, disk: DiskState) {
-        self.peer(from).disk = disk;
+        self.disk = disk;
     }
 
     /// The state of the disk of any member, this one included.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::former::FormerClusters;
-use super::handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, TimeReport};
+use super::handshake::{DiskState, Handshake, LogEnd, Refusal, Status, TimeReport};
 use super::split_brain::{ServingState, Stop};
 use super::{LinkState, Metadata, Peers, Problem};
 use crate::redis::LogVersion;
@@ -54,8 +54,8 @@ impl Member {
     /// Opens a connection to another member. Returns whether the other member accepts it.
     fn link(&mut self, to: &mut Member) -> bool {
         let introduction = self.peers.handshake();
-        let answer = to.peers.receive_handshake(self.id, Some(&introduction));
-        let heard = self.peers.receive_response(to.id, answer.as_ref());
+        let answer = to.peers.receive_handshake(self.id, &introduction);
+        let heard = self.peers.receive_response(to.id, &answer);
         let link = match heard {
             Ok(()) => LinkState::Open,
             Err(_) => LinkState::Unaccepted,
@@ -102,8 +102,10 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     assert_eq!(one.peers.version(), FIRST_VERSION);
     assert!(three.link(&mut one));
     assert_eq!(one.peers.version(), 2);
-    // Member 3 reconnects without a handshake, as an old release would.
-    assert_eq!(one.peers.receive_handshake(Id(3), None), None);
+    // Member 3 is restarted with an earlier release.
+    let mut three = Member::start(3, &three.metadata, 8);
+    three.peers.offered_version = FIRST_VERSION;
+    assert!(three.link(&mut one));
     assert_eq!(one.peers.version(), FIRST_VERSION);
     let alone =
         Peers::start(&Members::new(Id(1), &[]), String::new(), 2, &Metadata::new(), NOW).expect("nothing is kept");
@@ -187,8 +189,8 @@ fn a_delayed_handshake_is_not_taken_for_an_older_copy() {
     two.peers.note_write();
     two.save(after(1));
     assert!(one.link(&mut two));
-    let answer = one.peers.receive_handshake(two.id, Some(&introduction));
-    assert_eq!(answer.expect("it is new").refusal, None);
+    let answer = one.peers.receive_handshake(two.id, &introduction);
+    assert_eq!(answer.refusal, None);
 }
 
 /// If a member has lost an entry that it once acknowledged, the leader must refuse its connection. This catches a
@@ -265,20 +267,6 @@ fn founders_that_await_all_wait_for_one_that_is_absent() {
     }
     assert!(meet(&mut one, &mut three));
     assert!(one.peers.may_bootstrap(after(10)));
-}
-
-#[test]
-fn a_member_of_the_first_version_is_judged_by_what_it_sends() {
-    let mut one = Member::start(1, &Metadata::new(), 1);
-    one.peers.note_link(Id(3), LinkState::Unreachable);
-    assert_eq!(one.peers.receive_response(Id(2), None), Ok(()));
-    assert_eq!(one.peers.receive_handshake(Id(2), None), None);
-    one.peers.note_link(Id(2), LinkState::Open);
-    assert!(!one.peers.may_bootstrap(after(10)));
-    one.peers.note_message(Id(2), false);
-    assert!(one.peers.may_bootstrap(after(10)));
-    one.peers.note_message(Id(2), true);
-    assert_eq!(refused_by(&one), Some(Problem::Empty(Id(2))));
 }
 
 #[test]
@@ -391,8 +379,8 @@ fn a_refused_handshake_leaves_the_connected_member_as_it_is() {
     assert!(two.join(&mut one) && one.join(&mut two) && three.join(&mut one));
     let copied = Member::start(2, &copy, 3).with_log().peers.handshake();
     for handshake in [late, copied] {
-        let answer = one.peers.receive_handshake(two.id, Some(&handshake));
-        assert_eq!(answer.and_then(|it| it.refusal), Some(Refusal::OldCopy));
+        let answer = one.peers.receive_handshake(two.id, &handshake);
+        assert_eq!(answer.refusal, Some(Refusal::OldCopy));
         assert!(one.peers.is_linked(two.id) && one.peers.reaches_majority());
         assert_eq!(one.peers.version(), 2);
         assert!(!one.peers.lacks_disk_space());
@@ -415,8 +403,8 @@ fn an_overtaken_handshake_is_refused_but_not_held_against_the_connected_member()
         }
         assert!(!one.peers.is_stale_handshake(two.id, &two.peers.handshake()));
         assert_eq!(one.peers.is_stale_handshake(two.id, &handshake), is_same_process);
-        let answer = one.peers.receive_handshake(two.id, Some(&handshake));
-        assert_eq!(answer.and_then(|answer| answer.refusal), Some(Refusal::OldCopy));
+        let answer = one.peers.receive_handshake(two.id, &handshake);
+        assert_eq!(answer.refusal, Some(Refusal::OldCopy));
 
         one.peers.note_disconnected(two.id);
         assert_eq!(one.peers.is_reachable(two.id), !is_blamed);
@@ -475,33 +463,14 @@ fn a_stranger_is_recognized_in_the_place_of_a_member_that_has_never_started() {
 }
 
 #[test]
-fn a_stranger_of_an_earlier_release_takes_no_member_out() {
-    for (cluster_id, refusal) in [(Some(1), Refusal::Removed), (None, Refusal::OldCopy)] {
-        let [mut one, ..] = acquainted(10, cluster_id);
-        let [_, _, stranger] = acquainted(20, None);
-        one.peers.note_disconnected(stranger.id);
-        let answer = HandshakeResponse { refusal: Some(refusal), lineage: None };
-        assert!(one.peers.receive_response(stranger.id, Some(&answer)).is_err());
-        // Without a logged ID, only the stranger's own handshake shows what it is.
-        assert_eq!(one.peers.refused().is_none(), cluster_id.is_some());
-        let mut handshake = stranger.peers.handshake();
-        handshake.lineage = None;
-        let verdict = one.peers.receive_handshake(stranger.id, Some(&handshake));
-        assert_eq!(verdict.and_then(|it| it.refusal), Some(Refusal::Stranger));
-        assert!(one.peers.receive_response(stranger.id, Some(&answer)).is_err());
-        assert!(one.peers.takes_part(after(5)) && !one.peers.is_removed());
-    }
-}
-
-#[test]
 fn a_member_that_has_missed_the_cluster_id_is_accepted_but_no_unknown_one() {
     let [mut one, _, mut three] = acquainted(10, None);
     one.peers.set_cluster_id(Some(1), Some(1));
     three.peers.set_log(LogEnd { term: 9, index: 2 });
     assert!(meet(&mut one, &mut three));
     let unknown = Member::start(4, &Metadata::new(), 4).with_log();
-    let verdict = one.peers.receive_handshake(unknown.id, Some(&unknown.peers.handshake()));
-    assert_eq!(verdict.and_then(|it| it.refusal), Some(Refusal::Stranger));
+    let verdict = one.peers.receive_handshake(unknown.id, &unknown.peers.handshake());
+    assert_eq!(verdict.refusal, Some(Refusal::Stranger));
     assert!(!one.peers.knows(unknown.id));
 }
 
@@ -512,9 +481,9 @@ fn a_new_member_whose_handshake_lacked_the_cluster_id_tries_again_soon() {
         let mut new = Member::start(4, &Metadata::new(), 4).with_log();
         new.peers.members = Members::unknown(new.id);
         let early = new.peers.handshake();
-        let answer = one.peers.receive_handshake(new.id, Some(&early));
+        let answer = one.peers.receive_handshake(new.id, &early);
         new.peers.set_cluster_id(cluster_id, cluster_id);
-        assert!(new.peers.receive_response(one.id, answer.as_ref()).is_err());
+        assert!(new.peers.receive_response(one.id, &answer).is_err());
         assert_eq!(new.peers.take_temporary_refusal(one.id), is_temporary);
     }
 }
@@ -534,8 +503,8 @@ fn an_accepted_late_handshake_does_not_describe_the_member_for_good() {
     late.version = FIRST_VERSION;
     let mut two = Member::start(2, &earlier.metadata, 2).with_log();
     assert!(two.link(&mut one) && three.link(&mut one));
-    let answer = one.peers.receive_handshake(two.id, Some(&late));
-    assert_eq!(answer.and_then(|it| it.refusal), None);
+    let answer = one.peers.receive_handshake(two.id, &late);
+    assert_eq!(answer.refusal, None);
     two.send_status(after(1), &mut one);
     assert_eq!(one.peers.version(), 2);
 }
@@ -607,18 +576,15 @@ fn a_peers_stamp_is_saved_within_a_second_and_at_once_after_its_restart() {
 fn unknown_callers_need_an_address_and_are_admitted_up_to_twice_the_largest_cluster() {
     let [mut one, new] = [1, 4].map(|id| Member::start(id, &Metadata::new(), 1));
     let call = Handshake { address: Some("new:1".to_owned()), ..new.peers.handshake() };
-    for (from, handshake, expected) in [
-        (2, None, true),
-        (4, None, false),
-        (4, Some(&new.peers.handshake()), false),
-        (4, Some(&call), true),
-        (1, Some(&call), false),
-    ] {
+    let anonymous = new.peers.handshake();
+    for (from, handshake, expected) in
+        [(2, &anonymous, true), (4, &anonymous, false), (4, &call, true), (1, &call, false)]
+    {
         assert_eq!(one.peers.may_be_member(Id(from), handshake), expected, "{from}: {handshake:?}");
     }
     for from in (4..100).map(Id) {
-        if one.peers.may_be_member(from, Some(&call)) {
-            one.peers.receive_handshake(from, Some(&call));
+        if one.peers.may_be_member(from, &call) {
+            one.peers.receive_handshake(from, &call);
         }
     }
     assert_eq!(one.peers.ids().count(), 42);
@@ -637,7 +603,7 @@ fn the_last_four_former_clusters_are_remembered() {
 #[test]
 fn the_others_are_a_majority_only_with_links_logs_and_working_disks() {
     let faults: [fn(&mut Peers); 4] = [
-        |peers| peers.note_disk(Id(2), DiskState::Hangs),
+        |peers| peers.peer(Id(2)).disk = DiskState::Hangs,
         |peers| peers.note_disconnected(Id(2)),
         |peers| peers.note_link(Id(2), LinkState::Connecting),
         |peers| peers.peer(Id(2)).state = Some(Status::default()),

@@ -27,9 +27,4 @@ impl Peers {
         let other = self.peers.iter().find_map(|(id, peer)| is_below(peer).then_some(*id));
         other.or((self.offered_version < version).then_some(self.members.own_id()))
     }
-
-    /// Whether a peer's release understands [`request_failover`](Self::request_failover).
-    pub fn takes_failover_requests(&self, peer: Id) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.process.has_lineage)
-    }
 }

@@ -222,7 +222,7 @@ fn a_follower_sends_a_new_pop_to_the_log_only_if_a_round_trip_takes_over_half_of
         machines.send(position, Resp2, &format!("blpop jobs {timeout}"));
         machines.step();
         let sent = machines.member_mut(position).take_forwarded().find_map(|(_, message)| match message {
-            Message::Parcel(parcel) if !parcel.items.is_empty() => Some(true),
+            Message::Parcel(_) => Some(true),
             Message::Question { .. } => Some(false),
             _ => None,
         });

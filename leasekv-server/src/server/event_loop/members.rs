@@ -31,9 +31,9 @@ pub(super) fn update(links: &Mutex<Links>, shared: &mut Shared) {
 /// Sends the member's messages and the pings that are due, and reconnects broken links. `polled_at` is when the event
 /// loop last polled its sockets.
 pub(super) fn send(links: &Mutex<Links>, polled_at: Time, node: &mut Node) {
-    node.send_messages_shared(links);
-    lock(links).ping(node);
+    node.send_messages(links);
     let now = node.now();
+    lock(links).ping(now);
     // A leader that has stepped down because it replicates too slowly keeps its links closed for a while, so that the
     // other members elect a leader among themselves.
     if node.member.is_withdrawn() {
@@ -68,31 +68,23 @@ pub(super) fn receive(
         disconnect(from, "the member has opened a new connection", is_old, shared);
         shared.node.member.note_peer_connected(from);
     }
-    let (mut at, mut has_ping, mut has_answer) = (0, false, false);
-    while let Some((frame, supplement)) =
-        frames::next_with_supplement(bytes, &mut at, connection.liveness.has_checksums)
-            .inspect_err(|problem| greeting::note_if_damaged(problem, connection, shared))?
+    let (mut at, mut has_ping) = (0, false);
+    while let Some(frame) = frames::next_frame(bytes, &mut at)
+        .inspect_err(|problem| greeting::note_if_damaged(problem, connection, shared))?
     {
         has_ping |= matches!(frame, Frame::Ping);
-        has_answer |= frame.is_answer();
         match frame {
             Frame::Busy => lock(links).note_busy(from, now),
             Frame::Ping => lock(links).note_ping(from),
             _ => {}
         }
-        shared.node.receive_with(now, from, frame, supplement);
+        shared.node.receive(now, from, frame);
     }
     // The bytes after `at` are an incomplete frame. Report them too, so that a peer does not seem silent while it is
     // sending a long message.
     shared.node.member.note_bytes(from, bytes.len(), bytes.len() - at);
     if at < bytes.len() {
         shared.node.member.note_receiving(now, from);
-    }
-    // A peer that runs release 0.1.0 does not acknowledge pings. So this member's link to such a peer is kept alive by
-    // what arrives here, on the peer's own connection: a Raft response, or part of a long message. `note_echo` records
-    // that, and does nothing for peers that support pings.
-    if has_answer || at < bytes.len() {
-        lock(links).note_echo(from, now);
     }
     // Acknowledge the peer's pings and other bytes, so that the peer keeps this connection open. No further
     // acknowledgement is needed while one is still unsent.
@@ -106,14 +98,7 @@ pub(super) fn receive(
 /// when the event loop last polled its sockets, because later input has not been read yet.
 pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
     let is_dead = |connection: &Connection| {
-        let Remote::Member(id) = connection.remote else {
-            return false;
-        };
-        // Release 0.1.0 has no pings. A peer with that release instead gets an *echo request*, a Raft message to which
-        // it must respond. Its silence shows that the connection is dead only if this member may currently send echo
-        // requests.
-        let sends_echoes = shared.node.echo_request(id, polled_at).is_some();
-        connection.liveness.is_dead(connection.since, polled_at, sends_echoes)
+        matches!(connection.remote, Remote::Member(_)) && connection.liveness.is_dead(connection.since, polled_at)
     };
     for index in indices_where(shared, is_dead) {
         if let Some(mut connection) = shared.connections.take(index) {

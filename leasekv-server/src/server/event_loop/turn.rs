@@ -284,7 +284,7 @@ impl Server {
     fn step(&mut self) -> Result<(), Failure> {
         self.inquiry.take_if(|inquiry| inquiry.advance(&mut self.shared));
         self.turn.old_leader = self.shared.node.known_leader();
-        self.shared.node.step_with(|node| self.keep_alive.prepare(node))
+        self.shared.node.step(|node| self.keep_alive.prepare(node))
     }
 
     /// Sends messages to the other members, and passes writes to the disk.

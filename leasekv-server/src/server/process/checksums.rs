@@ -1,9 +1,7 @@
 //! Checksums for the [frames](super::frames) between members. TCP's own checksum is weak, and does not detect
 //! corruption inside a proxy.
 //!
-//! Checksums are negotiated in the handshake. A member that supports them ends its handshake frame with a checksum of
-//! that frame, followed by [`OFFER`]. Releases up to 0.6.0 ignore both. If both sides have made the offer, each later
-//! frame has this layout:
+//! The two frames of the handshake end with their checksum and a fixed *trailer*. Each later frame has this layout:
 //!
 //! ```text
 //! length (4 bytes) | checksum of the length (4 bytes) | data | checksum of the data (4 bytes)
@@ -18,38 +16,31 @@ use crc32c::crc32c;
 pub(super) const BYTES: usize = 4;
 /// The error for a frame that was corrupted in transit.
 pub(crate) const DAMAGED: &str = "a frame has a wrong checksum";
-/// The suffix of a handshake frame by which its sender announces that it supports checksums.
-const OFFER: &[u8] = b"\0crc32c";
+
+pub(super) fn of(bytes: &[u8]) -> [u8; BYTES] {
+    crc32c(bytes).to_le_bytes()
+}
 
 /// Appends the checksum of the bytes from `start` on.
-fn append(start: usize, to: &mut Vec<u8>) {
-    to.extend(crc32c(&to[start..]).to_le_bytes());
+pub(super) fn append(start: usize, to: &mut Vec<u8>) {
+    to.extend(of(&to[start..]));
 }
 
 /// Verifies and removes the checksum at the end of `bytes`.
 pub(super) fn strip(bytes: &[u8]) -> Result<&[u8], &'static str> {
     match bytes.split_last_chunk() {
-        Some((data, checksum)) if crc32c(data).to_le_bytes() == *checksum => Ok(data),
+        Some((data, checksum)) if of(data) == *checksum => Ok(data),
         _ => Err(DAMAGED),
     }
 }
 
-/// Adds the checksums to the last frame of a buffer, which begins at `start`.
-pub(super) fn add(start: usize, to: &mut Vec<u8>) {
-    let data = start + 4;
-    append(data, to);
-    let of_length = crc32c(&to[start..data]);
-    to.splice(data..data, of_length.to_le_bytes());
-}
-
-/// Appends the checksum and the offer to a handshake frame whose data begins at `start`.
-pub(super) fn append_offer(start: usize, to: &mut Vec<u8>) {
-    append(start, to);
-    to.extend_from_slice(OFFER);
-}
-
-/// Verifies the checksum of a handshake frame, and returns its data without the checksum and the offer. Returns `None`
-/// if the frame has no offer.
-pub(super) fn strip_offer(frame: &[u8]) -> Result<Option<&[u8]>, &'static str> {
-    frame.strip_suffix(OFFER).map(strip).transpose()
+/// Verifies a frame of the handshake, and returns its data without the checksum and the `trailer`. Returns `None` if it
+/// has neither of them.
+pub(super) fn strip_with_trailer<'a>(frame: &'a [u8], trailer: &[u8]) -> Result<Option<&'a [u8]>, &'static str> {
+    let (checked, end) = frame.split_at(frame.len().saturating_sub(trailer.len()));
+    match (strip(checked), end == trailer) {
+        (Ok(data), true) => Ok(Some(data)),
+        (Err(_), false) => Ok(None),
+        _ => Err(DAMAGED),
+    }
 }

@@ -1,10 +1,9 @@
-//! Sets the kernel's TCP timeouts, and reads its memory statistics.
+//! Sets the kernel's TCP keepalive, and reads its memory statistics.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use log::warn;
 use rustix::net::sockopt;
 
 /// The idle time before the first TCP keepalive probe, and the time between probes. It is well below four minutes,
@@ -22,17 +21,6 @@ pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;
     sockopt::set_tcp_keepcnt(&socket, 3)?;
     Ok(())
-}
-
-/// Makes a connection fail if sent bytes stay unacknowledged for `timeout`. Works only on Linux.
-pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
-    let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-    #[cfg(target_os = "linux")]
-    if let Err(error) = sockopt::set_tcp_user_timeout(socket, ms) {
-        warn!("cannot set the TCP timeout: {error}");
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = (socket, ms);
 }
 
 /// Reads a short file in `/proc`. Such files report a size of zero, so `fs::read_to_string` would start with a tiny
@@ -76,8 +64,6 @@ mod tests {
         assert!(sockopt::socket_keepalive(&socket)?);
         assert_eq!([sockopt::tcp_keepidle(&socket)?, sockopt::tcp_keepintvl(&socket)?], [Duration::from_secs(60); 2]);
         assert_eq!(sockopt::tcp_keepcnt(&socket)?, 3);
-        limit_retransmission(&socket, Duration::from_millis(2_500));
-        assert_eq!(sockopt::tcp_user_timeout(&socket)?, 2_500);
         Ok(())
     }
 

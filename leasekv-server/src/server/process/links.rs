@@ -19,8 +19,6 @@
 //! which ask the peers not to time out their links.
 //!
 //! A peer sends only two things back on a link: its *response* to the handshake, and an *acknowledgement* of each ping.
-//! Release 0.1.0 has no pings. For such a peer, a Raft message on the peer's own link stands in for the
-//! acknowledgement. The code calls that message an *echo*. An *answer* is an acknowledgement or an echo.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,14 +32,14 @@ use log::{Level, info, log, warn};
 use mio::{Interest, Token};
 
 use super::checksums;
-use super::frames::{self, Hello};
-use super::liveness::{ANSWER_TIMEOUT, Outgoing};
+use super::frames::{self, Hello, Response};
+use super::liveness::Outgoing;
 use super::node::{FIRST_START_GRACE, Node};
 use super::stream::{Output, Stream};
-use super::system::{self, Registry, TcpStream, Waker};
+use super::system::{Registry, TcpStream, Waker};
 use super::tls::{self, Tls};
-use crate::member::peers::LinkState;
-use crate::member::peers::handshake::{DiskState, StatusUpdate};
+use crate::member::peers::handshake::StatusUpdate;
+use crate::member::peers::{LinkState, former};
 use crate::member::{Batch, Peers};
 use crate::server::config::settings::Settings;
 use crate::server::storage::identity::Identity;
@@ -134,10 +132,6 @@ struct Link {
     token: Token,
     state: State,
     output: Output,
-    /// Whether the peer's release understands status updates (`StatusUpdate`).
-    takes_status_updates: bool,
-    /// Whether the peer's release expects checksums in frames.
-    takes_checksums: bool,
     /// The pause after the next failed round.
     backoff: Duration,
     /// The number of failed rounds in a row. It returns to zero when the link opens, and after a round with long
@@ -317,12 +311,6 @@ impl Links {
     /// Sends an encoded frame to a member whose link [has room](Self::has_room). Leaves `frame` empty.
     pub(crate) fn send_frame(&mut self, to: Id, frame: &mut Vec<u8>) {
         if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
-            if let State::Open(_, liveness, _) = &mut link.state {
-                liveness.note_message_sent(frame.len());
-            }
-            if link.takes_checksums {
-                checksums::add(0, frame);
-            }
             match link.output.buffer_mut() {
                 buffer if buffer.is_empty() => std::mem::swap(buffer, frame),
                 buffer => buffer.extend_from_slice(frame),
@@ -333,7 +321,7 @@ impl Links {
     }
 
     /// Flushes the buffers of the open links. `messages` is `None` if no keep-alives are due. Otherwise it holds each
-    /// peer's keep-alive, which is sent if the link has nothing else to send. Each peer that supports pings then also
+    /// peer's keep-alive, which is sent if the link has nothing else to send. Each peer then also
     /// gets a `Busy` frame. Returns whether some link has made progress and has more to send.
     ///
     /// The keep-alive thread calls this during a long turn. It does not open or close links: the event loop notices a
@@ -341,17 +329,15 @@ impl Links {
     pub fn keep_alive(&mut self, messages: Option<&[Envelope<Batch>]>) -> bool {
         let mut is_sending = false;
         for link in &mut self.links {
-            let State::Open(stream, liveness, _) = &mut link.state else {
+            let State::Open(stream, ..) = &mut link.state else {
                 continue;
             };
             if let Some(messages) = messages {
                 let envelope = messages.iter().find(|envelope| envelope.to == link.to);
                 if let Some(envelope) = envelope.filter(|_| link.output.is_empty()) {
-                    push(&mut link.output, link.takes_checksums, |to| frames::write_message(&envelope.message, to));
+                    frames::write_message(&envelope.message, link.output.buffer_mut());
                 }
-                if liveness.takes_pings {
-                    push(&mut link.output, link.takes_checksums, |to| to.extend(frames::BUSY));
-                }
+                frames::write_busy(link.output.buffer_mut());
             }
             let before = link.output.len();
             let is_finished = link.output.send(stream).unwrap_or(true);
@@ -383,47 +369,22 @@ impl Links {
         }
     }
 
-    /// Records that the peer `to` has sent a Raft message which [shows](frames::Frame::is_answer) that it receives this
-    /// member's messages. For a peer that runs release 0.1.0, which has no pings, this counts as the acknowledgement of
-    /// a ping. For other peers, it has no effect.
-    pub fn note_echo(&mut self, to: Id, now: Time) {
-        for link in self.links.iter_mut().filter(|link| link.to == to) {
-            if let State::Open(_, liveness, _) = &mut link.state
-                && !liveness.takes_pings
-            {
-                liveness.note_answer(now);
-            }
-        }
-    }
-
-    /// Appends a ping to the buffer of each link whose ping is due. Release 0.1.0 has no pings, so such a peer instead
-    /// gets a Raft message that requires a response.
-    pub fn ping(&mut self, node: &Node) {
-        let now = node.now();
+    /// Appends a ping to the buffer of each link whose ping is due.
+    pub fn ping(&mut self, now: Time) {
         for link in &mut self.links {
-            let State::Open(_, liveness, _) = &mut link.state else {
-                continue;
-            };
-            if !liveness.take_due_ping(now) {
-                continue;
+            if let State::Open(_, liveness, _) = &mut link.state
+                && liveness.take_due_ping(now)
+            {
+                frames::write_ping(link.output.buffer_mut());
             }
-            if liveness.takes_pings {
-                push(&mut link.output, link.takes_checksums, |to| to.extend(frames::PING));
-            } else if let Some(request) = node.echo_request(link.to, now) {
-                push(&mut link.output, link.takes_checksums, |to| frames::write_message(&request, to));
-            } else {
-                continue;
-            }
-            liveness.note_ping_sent(now);
         }
     }
 
     /// Sends a status update to the other members. It reports facts that Raft does not track, such as the state of this
-    /// member's disk. Skips members whose release is too old to understand it.
-    pub(crate) fn broadcast_status_and_disk(&mut self, update: &StatusUpdate, disk: DiskState) {
-        let links = self.links.iter_mut();
-        for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
-            push(&mut link.output, link.takes_checksums, |to| frames::write_status_with(update, disk, to));
+    /// member's disk.
+    pub(crate) fn broadcast_status(&mut self, update: &StatusUpdate) {
+        for link in self.links.iter_mut().filter(|link| link.has_room(self.max_waiting_bytes)) {
+            frames::write_status(update, link.output.buffer_mut());
         }
     }
 
@@ -570,15 +531,6 @@ impl Links {
     }
 }
 
-/// Appends the frame that `write` encodes.
-fn push(output: &mut Output, takes_checksums: bool, write: impl FnOnce(&mut Vec<u8>)) {
-    let start = output.buffer_mut().len();
-    write(output.buffer_mut());
-    if takes_checksums {
-        checksums::add(start, output.buffer_mut());
-    }
-}
-
 impl Link {
     fn new(to: Id, addresses: Vec<String>, token: Token) -> Link {
         Link {
@@ -594,8 +546,6 @@ impl Link {
             token,
             state: State::Closed(Time::ZERO),
             output: Output::with_idle_capacity(IDLE_CAPACITY),
-            takes_status_updates: false,
-            takes_checksums: false,
             backoff: MIN_BACKOFF,
             failed_rounds: 0,
             problem: String::new(),
@@ -727,42 +677,46 @@ impl Link {
                     _ => return Err(error.into()),
                 },
             };
-            let answer = match &mut self.state {
-                State::Opening(_, attempt) => &mut attempt.response,
-                State::Open(_, liveness, _) if liveness.takes_pings => {
-                    liveness.note_answer(now);
-                    continue;
+            match &mut self.state {
+                State::Opening(_, attempt) => {
+                    attempt.response.extend_from_slice(&buffer[..count]);
+                    if let Some(frame) = frames::next(&attempt.response, &mut 0)? {
+                        let response = frames::read_response(frame).map_err(Problem::Invalid)?;
+                        self.receive_response(response, now, peers).map_err(Problem::Refused)?;
+                    }
                 }
-                _ => {
-                    return Err("the other member has sent unexpected bytes after its handshake response"
-                        .to_owned()
-                        .into());
-                }
-            };
-            answer.extend_from_slice(&buffer[..count]);
-            if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
-                self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
-                let liveness = Outgoing::new(frames::offers_pings(frame), now);
-                let response = frames::read_response_with_time(frame);
+                State::Open(_, liveness, _) => liveness.note_acknowledgement(),
+                State::Closed(_) | State::Resolving(_) => {}
+            }
+        }
+    }
+
+    /// Opens the link if the peer has accepted the handshake. `response` is `None` if the peer's release is too old.
+    ///
+    /// Each error must count as a refusal. The peer runs and may have data, so it must not seem unreachable.
+    fn receive_response(&mut self, response: Option<Response>, now: Time, peers: &mut Peers) -> Result<(), String> {
+        match response.ok_or_else(|| frames::too_old(self.to))? {
+            Response::Answer(answer, time) => {
+                peers.receive_response(self.to, &answer)?;
+                peers.note_time(now, self.to, time);
+                self.note_open(now, peers);
+                Ok(())
+            }
+            Response::Dismissal => peers.receive_response(self.to, &former::removal_response()),
+            Response::Refusal(reason) => {
                 // The peer may have refused only because this member is new, and the peer does not know it yet. A new
                 // member treats such a refusal as temporary, so that the link retries after the usual short backoff.
                 // But the peer logs each refusal, so the quick retries end at `startup_grace_until`.
-                if response.is_err() && now < self.startup_grace_until {
+                if now < self.startup_grace_until {
                     peers.note_unrecognised(self.to);
                 }
-                let (answer, time) = response.map_err(Problem::Refused)?;
-                let accepted = peers.receive_response(self.to, answer.as_ref());
-                accepted.map_err(Problem::Refused)?;
-                // The response also carries the peer's estimate of the cluster's clock, by which keys expire.
-                time.inspect(|time| peers.note_time(now, self.to, *time));
-                self.takes_status_updates = answer.is_some();
-                self.note_open(liveness, now, peers);
+                Err(format!("refused: {reason}"))
             }
         }
     }
 
     /// Marks the link as open after a successful handshake, and resets the state of its retries.
-    fn note_open(&mut self, liveness: Outgoing, now: Time, peers: &mut Peers) {
+    fn note_open(&mut self, now: Time, peers: &mut Peers) {
         info!("linked to member {} at {}", self.to, self.address);
         peers.note_link(self.to, LinkState::Open);
         peers.note_reached_address(self.to, &self.address);
@@ -774,13 +728,7 @@ impl Link {
         let opening = std::mem::replace(&mut self.state, State::Closed(now));
         if let State::Opening(mut stream, _) = opening {
             self.last_reached = stream.socket().peer_addr().ok();
-            if !liveness.takes_pings {
-                // This peer does not support pings. If the peer is the leader, its heartbeats keep this link alive (see
-                // `note_echo`), although they do not prove that this link delivers anything. So also let TCP fail the
-                // connection if sent bytes stay unacknowledged.
-                system::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
-            }
-            self.state = State::Open(stream, liveness, now);
+            self.state = State::Open(stream, Outgoing::new(now), now);
         }
     }
 
@@ -913,7 +861,7 @@ mod tests {
             Stream::Plain(TcpStream::connect(([192, 0, 2, 1], 1).into()).expect("it is simulated")),
             attempt,
         );
-        link.note_open(Outgoing::new(true, now), now, peers);
+        link.note_open(now, peers);
     }
 
     #[test]

@@ -15,10 +15,6 @@
 //! - An expensive command can make a *turn* (one iteration of the event loop) take seconds. During such a *long turn*,
 //!   a member reads nothing, and so cannot acknowledge. A background thread sends `Busy` frames on that member's own
 //!   links instead. Each `Busy` frame restarts the timeout of the peer that is waiting for an acknowledgement.
-//!
-//! Release 0.1.0 does not support pings. A peer with that release is sent an [echo
-//! request](leasekv::consensus::Consensus::echo_request) instead, which is a Raft message that the peer answers on its
-//! own link.
 
 use std::time::Duration;
 
@@ -27,7 +23,7 @@ use leasekv::consensus::Time;
 /// The time between two pings.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a ping may stay unanswered.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two acknowledgements while bytes arrive and the pings are queued behind them.
 const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an incoming connection may be silent. The opening side normally gives up first.
@@ -36,21 +32,14 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// timeout. A peer reads its connections in every turn. So if it has not answered after that many turns, the link is
 /// not delivering the pings.
 const MAX_UNANSWERED_TURNS: u8 = 3;
-/// A peer that does not support pings answers only after it has received a whole message, which takes a while for a
-/// long message. So its timeout is extended by this much for each byte of the longest message that it has been sent.
-const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 
 /// The state of the side that has opened the connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Outgoing {
-    /// Whether the peer's release supports pings.
-    pub takes_pings: bool,
     /// When the next ping is due.
     ping_at: Time,
     /// When the oldest unanswered ping was sent.
     awaiting_since: Option<Time>,
-    /// The extension of the timeout for a peer that does not support pings. See [`TIME_PER_BYTE`].
-    extra_timeout: Duration,
     /// Whether the peer is in a long turn: it has sent a `Busy` frame, and no ping since.
     is_peer_busy: bool,
     /// The number of long turns that the peer has completed without answering the pending ping.
@@ -58,36 +47,18 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    pub fn new(takes_pings: bool, now: Time) -> Outgoing {
-        Outgoing {
-            takes_pings,
-            ping_at: now,
-            awaiting_since: None,
-            extra_timeout: Duration::ZERO,
-            is_peer_busy: false,
-            unanswered_turns: 0,
-        }
+    pub fn new(now: Time) -> Outgoing {
+        Outgoing { ping_at: now, awaiting_since: None, is_peer_busy: false, unanswered_turns: 0 }
     }
 
-    /// Whether a ping is due. If so, schedules the next one.
+    /// Whether a ping is due. If so, the caller must send it.
     pub fn take_due_ping(&mut self, now: Time) -> bool {
         let is_due = now >= self.ping_at;
         if is_due {
             self.ping_at = now + PING_INTERVAL;
+            self.awaiting_since.get_or_insert(now);
         }
         is_due
-    }
-
-    pub fn note_ping_sent(&mut self, now: Time) {
-        self.awaiting_since.get_or_insert(now);
-    }
-
-    /// Extends the timeout of a peer that does not support pings, so that it has time to receive this many bytes.
-    pub fn note_message_sent(&mut self, bytes: usize) {
-        if !self.takes_pings {
-            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-            self.extra_timeout = self.extra_timeout.max(TIME_PER_BYTE * bytes);
-        }
     }
 
     /// Records that the peer is too busy to read, and so cannot answer.
@@ -106,18 +77,13 @@ impl Outgoing {
         }
     }
 
-    /// Records an acknowledgement, or other evidence that the peer receives this link's bytes.
-    pub fn note_answer(&mut self, now: Time) {
+    pub fn note_acknowledgement(&mut self) {
         (self.awaiting_since, self.unanswered_turns) = (None, 0);
-        if !self.takes_pings {
-            self.ping_at = now + PING_INTERVAL;
-        }
     }
 
-    /// When the link counts as dead, unless an answer arrives first.
+    /// When the link counts as dead, unless an acknowledgement arrives first.
     pub fn dead_at(&self) -> Time {
-        let end = |since| since + ANSWER_TIMEOUT + self.extra_timeout;
-        self.awaiting_since.map_or(Time::NEVER, end)
+        self.awaiting_since.map_or(Time::NEVER, |since| since + ANSWER_TIMEOUT)
     }
 
     /// The time at which the next ping is due or the link times out, whichever is earlier.
@@ -129,12 +95,9 @@ impl Outgoing {
 /// The state of the side that has accepted the connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Incoming {
-    /// Whether the peer's release adds checksums to its frames.
-    pub(crate) has_checksums: bool,
     /// When bytes last arrived after the handshake.
     heard_at: Option<Time>,
-    /// When bytes were last acknowledged. `None` until the first ping arrives. Nothing is acknowledged before that,
-    /// because the peer may run release 0.1.0, which would treat an acknowledgement as an error.
+    /// When bytes were last acknowledged.
     acknowledged_at: Option<Time>,
 }
 
@@ -155,7 +118,7 @@ impl Incoming {
     pub fn note_bytes(&mut self, now: Time, has_ping: bool) -> bool {
         self.heard_at = Some(now);
         let is_old = |at| now.since(at) >= ACK_INTERVAL;
-        let is_due = has_ping || self.acknowledged_at.is_some_and(is_old);
+        let is_due = has_ping || self.acknowledged_at.is_none_or(is_old);
         if is_due {
             self.acknowledged_at = Some(now);
         }
@@ -163,11 +126,8 @@ impl Incoming {
     }
 
     /// Whether a connection that was accepted at `since` is dead.
-    ///
-    /// A silent connection counts as dead only if the peer is expected to send regularly. That is the case if the peer
-    /// has pinged before, or if this member sends echo requests (`sends_echoes`), which the peer must answer.
-    pub fn is_dead(&self, since: Time, now: Time, sends_echoes: bool) -> bool {
-        (sends_echoes || self.acknowledged_at.is_some()) && now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
+    pub fn is_dead(&self, since: Time, now: Time) -> bool {
+        now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
     }
 }
 
@@ -181,58 +141,45 @@ mod tests {
 
     #[test]
     fn a_link_dies_two_seconds_after_its_first_unanswered_ping() {
-        let mut link = Outgoing::new(true, at(0));
+        let mut link = Outgoing::new(at(0));
         for now in (0..2_000).step_by(100).map(at) {
-            if link.take_due_ping(now) {
-                link.note_ping_sent(now);
-            }
+            link.take_due_ping(now);
             if now == at(600) {
-                link.note_answer(now);
+                link.note_acknowledgement();
             }
         }
         assert_eq!(link.dead_at(), at(3_000));
     }
 
     #[test]
-    fn an_older_release_gets_time_for_a_long_message() {
-        for (takes_pings, end) in [(true, 2_000), (false, 6_000)] {
-            let mut link = Outgoing::new(takes_pings, at(0));
-            link.note_message_sent(4_000_000);
-            link.note_ping_sent(at(0));
-            assert_eq!(link.dead_at(), at(end));
-        }
-    }
-
-    #[test]
-    fn bytes_are_acknowledged_only_to_a_peer_that_pings() {
+    fn each_ping_is_acknowledged_and_other_bytes_four_times_a_second() {
         let mut connection = Incoming::default();
         let arrivals = [(500, false), (600, true), (700, false), (900, false)];
         let acks = arrivals.map(|(ms, has_ping)| connection.note_bytes(at(ms), has_ping));
-        assert_eq!(acks, [false, true, false, true]);
-        let are_dead = [3_800, 3_900].map(|ms| connection.is_dead(at(0), at(ms), false));
+        assert_eq!(acks, [true, true, false, true]);
+        let are_dead = [3_800, 3_900].map(|ms| connection.is_dead(at(0), at(ms)));
         assert_eq!(are_dead, [false, true]);
-        assert!(!Incoming::default().is_dead(at(0), at(60_000), false));
     }
 
     #[test]
     fn a_ping_is_due_twice_a_second() {
-        let mut link = Outgoing::new(true, at(0));
+        let mut link = Outgoing::new(at(0));
         assert_eq!([0, 499, 500, 999].map(|ms| link.take_due_ping(at(ms))), [true, false, true, false]);
         assert_eq!(link.deadline(), at(1_000));
     }
 
     #[test]
     fn a_busy_peer_may_leave_pings_unanswered_for_three_turns() {
-        let mut link = Outgoing::new(true, at(0));
+        let mut link = Outgoing::new(at(0));
         for start in [0, 10_000] {
-            link.note_ping_sent(at(start));
+            assert!(link.take_due_ping(at(start)));
             let ends = [1_000, 2_000, 3_000, 4_000].map(|ms| {
                 link.note_busy(at(start + ms));
                 (0..2).for_each(|_| link.note_peer_ping());
                 link.dead_at().since(at(start)).as_millis()
             });
             assert_eq!(ends, [3_000, 4_000, 5_000, 5_000]);
-            link.note_answer(at(start + 4_500));
+            link.note_acknowledgement();
             assert_eq!(link.dead_at(), Time::NEVER);
         }
     }
@@ -241,7 +188,7 @@ mod tests {
     fn an_incoming_connection_is_lively_until_it_misses_two_pings_and_dead_after_three_seconds() {
         let mut connection = Incoming::default();
         assert!(!connection.is_lively(at(0)));
-        assert_eq!([2_999, 3_000].map(|ms| connection.is_dead(at(0), at(ms), true)), [false, true]);
+        assert_eq!([2_999, 3_000].map(|ms| connection.is_dead(at(0), at(ms))), [false, true]);
         connection.note_bytes(at(0), true);
         assert_eq!([1_249, 1_250].map(|ms| connection.is_lively(at(ms))), [true, false]);
         assert_eq!([249, 250].map(|ms| connection.note_bytes(at(ms), false)), [false, true]);

@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use super::kernel::read_status;
 
 pub(crate) use super::kernel::total_bytes;
-pub use super::kernel::{keep_alive, limit_retransmission, resident_bytes};
+pub use super::kernel::{keep_alive, resident_bytes};
 
 /// The number of file descriptors that are reserved for everything but clients: files, connections to other members,
 /// listeners and the like.

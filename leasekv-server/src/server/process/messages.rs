@@ -12,36 +12,25 @@
 //! A member neither sends nor accepts Raft messages unless it *takes part* in Raft. It does not take part while it
 //! waits for its peers' handshake responses at startup, or while a peer rejects it, for example for having lost data.
 
-use std::borrow::BorrowMut;
 use std::sync::Mutex;
 
-use super::frames::{self, Frame, Supplement};
+use super::frames::{self, Frame};
 use super::keep_alive::lock;
 use super::links::Links;
 use super::node::Node;
-use crate::member::Batch;
 use crate::member::peers::LinkState;
-use leasekv::consensus::message::Body;
-use leasekv::consensus::{LogId, Message, Time};
+use leasekv::consensus::Time;
 use leasekv::id::Id;
 
 impl Node {
-    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival. `supplement` is the
-    /// optional data at the end of the frame.
-    pub(crate) fn receive_with(&mut self, now: Time, from: Id, frame: Frame, supplement: Supplement) {
-        match supplement {
-            Supplement::None => {}
-            Supplement::Disk(disk) => self.peers.note_disk(from, disk),
-        }
+    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
+    pub(crate) fn receive(&mut self, now: Time, from: Id, frame: Frame) {
         match frame {
             Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
             Frame::Ping => {}
             Frame::Busy => self.member.note_peer_busy(),
             Frame::Forwarded(message) => self.member.receive_forwarded(now, from, message),
             Frame::Message(message) => {
-                if let Some(has_log) = has_log(&message) {
-                    self.peers.note_message(from, has_log);
-                }
                 if self.peers.takes_part(now) {
                     self.member.receive(now, from, message);
                 }
@@ -50,21 +39,21 @@ impl Node {
     }
 
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
-    pub(crate) fn send_messages_shared(&mut self, links: &Mutex<impl BorrowMut<Links>>) {
+    pub(crate) fn send_messages(&mut self, links: &Mutex<Links>) {
         let now = self.now();
         // Send the status update before any vote. The update reports how far this data directory has been written, so
         // the peers can later recognize and refuse an older backup of the directory. Such a backup lacks the vote, and
         // would let this member vote twice in one term.
         if let Some(notice) = self.peers.take_status_update(now) {
-            (*lock(links)).borrow_mut().broadcast_status_and_disk(&notice, self.peers.disk(self.identity.id));
+            lock(links).broadcast_status(&notice);
         }
         let takes_part = self.peers.takes_part(now);
         let mut send = |to: Id, write: &dyn Fn(&mut Vec<u8>)| {
-            let is_sent = takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to);
+            let is_sent = takes_part && self.peers.is_reachable(to) && lock(links).has_room(to);
             if is_sent {
                 // Encode without the lock, so that a long message does not hold up the keep-alives.
                 write(&mut self.frame);
-                (*lock(links)).borrow_mut().send_frame(to, &mut self.frame);
+                lock(links).send_frame(to, &mut self.frame);
             }
             is_sent
         };
@@ -81,41 +70,5 @@ impl Node {
             }
         }
         dropped.iter().for_each(|(to, message)| self.member.note_dropped(*to, message));
-    }
-}
-
-/// Whether the sender of a message has entries in its log. `None` if the message does not show it.
-fn has_log(message: &Message<Batch>) -> Option<bool> {
-    let last = match &message.body {
-        // The log of a leader is never empty, because each leader first appends an entry of its own.
-        Body::Append(_) | Body::Snapshot(_) => return Some(true),
-        Body::PreVote(request) | Body::Vote(request) => request.last,
-        Body::PreVoteResponse(response) | Body::VoteResponse(response) => response.last,
-        Body::AppendResponse(_) | Body::SnapshotResponse(_) | Body::TimeoutNow => return None,
-    };
-    Some(last != LogId::default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use leasekv::consensus::message::{VoteRequest, VoteResponse};
-    use leasekv::consensus::{Incarnation, Index, Term};
-
-    #[test]
-    fn a_vote_shows_by_its_last_entry_whether_the_sender_has_a_log() {
-        let shown = |body| has_log(&Message { term: Term(1), leader: Id(1), incarnation: Incarnation(1), body });
-        for (last, expected) in [(LogId::default(), false), (LogId { term: Term(1), index: Index(1) }, true)] {
-            let request = || VoteRequest { last, leader_suspected: false };
-            let response = || VoteResponse { last, granted: false };
-            let bodies = [
-                Body::PreVote(request()),
-                Body::Vote(request()),
-                Body::PreVoteResponse(response()),
-                Body::VoteResponse(response()),
-            ];
-            assert_eq!(bodies.map(shown), [Some(expected); 4]);
-        }
-        assert_eq!(shown(Body::TimeoutNow), None);
     }
 }

@@ -26,7 +26,7 @@ use log::{Level, error, info, log, warn};
 
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
-use super::problem::{DISK_HANGS_AFTER, Problem, Unready};
+use super::problem::{DISK_HANGS_AFTER, Problem};
 use super::readiness::{Facts, Role, level_of};
 use super::system::{self, Directory};
 use crate::member::peers::INITIAL_MEMBERS;
@@ -40,7 +40,7 @@ use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::identity::{self, Identity};
-use leasekv::consensus::{Envelope, Index, LogId, Message, Term, Time};
+use leasekv::consensus::{Envelope, Index, LogId, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
 
@@ -88,7 +88,7 @@ pub struct Node {
     /// step.
     pub(crate) serving_state: ServingState,
     /// The reason why this member is not ready, as last logged, with the line's level. `None` if it is ready.
-    logged_reason: Option<(Level, Unready)>,
+    logged_reason: Option<(Level, Problem)>,
     /// Whether this member has been ready since it started.
     was_ready: bool,
     /// Until this time, the states that are normal during startup are not logged as warnings.
@@ -278,7 +278,7 @@ impl Node {
     /// `record` is durable, so that peers may be contacted.
     pub(crate) fn continue_start(&mut self, record: Ticket) -> Result<bool, Failure> {
         let is_durable = self.directory.is_durable(record);
-        self.step()?;
+        self.step(|_| ())?;
         self.store();
         Ok(is_durable)
     }
@@ -344,17 +344,12 @@ impl Node {
     }
 
     /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
-    /// timeouts.
+    /// timeouts. Calls `before_work` just before the part that may take long.
     ///
     /// # Errors
     ///
     /// If the disk has failed, or if this member has lost files and the other members work without it.
-    pub fn step(&mut self) -> Result<(), Failure> {
-        self.step_with(|_| ())
-    }
-
-    /// Like [`step`](Self::step), and calls `before_work` just before the part that may take long.
-    pub(crate) fn step_with(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
+    pub(crate) fn step(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
             self.member.note_durable(now, number);
@@ -446,14 +441,6 @@ impl Node {
             true => Some(self.peers.own_address()),
             false => self.member.address(id),
         }
-    }
-
-    /// Returns the message that serves as a ping for a peer that runs release 0.1.0, which has no pings. Returns `None`
-    /// if this member may not send Raft messages to that peer now.
-    pub fn echo_request(&self, to: Id, now: Time) -> Option<Message<Batch>> {
-        let is_allowed = self.peers.takes_part(now) && self.peers.is_reachable(to);
-        let request = is_allowed.then(|| self.member.consensus().echo_request(to));
-        request.flatten()
     }
 
     /// Adds the keep-alive messages to `messages`. They are repeated during a long turn, to show the other members that
@@ -571,7 +558,7 @@ impl Node {
     /// Returns the reason why the member is not ready in two forms, each `None` if there is no such reason. The first
     /// considers only Raft and the connections, and decides how clients are treated. The second is the one that
     /// operators see; it also covers the disk and the risk of a split brain. See [`Facts`] for the rules.
-    fn readiness(&self) -> (Option<Problem>, Option<Unready>) {
+    fn readiness(&self) -> (Option<Problem>, Option<Problem>) {
         let (Node { member, peers, .. }, consensus, now) = (self, self.member.consensus(), self.now());
         let role = match member.leader() {
             None => Role::Leaderless,

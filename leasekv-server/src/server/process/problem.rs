@@ -12,80 +12,9 @@ use leasekv::id::Id;
 /// A disk counts as *hanging* once writes have been pending for this long without any sync completing.
 pub(crate) const DISK_HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// The reason why a member is not ready. Add new reasons here: [`Problem`] is public and exhaustive, so a new variant
-/// there would be a breaking change.
+/// The reason why a member is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Unready {
-    Problem(Problem),
-    /// This member is the only voter, and has just started. It waits briefly for responses from its learners or from
-    /// the other addresses in `--members`, because those responses may reveal a split brain.
-    Starting,
-    /// This member has stopped serving, because its data may be outdated or wrong.
-    Stopped(Stop),
-    /// This member's disk completes no writes. It may still serve clients, but does not count towards a commit quorum.
-    DiskHangs,
-    /// Files were removed from the data directory, and the member cannot restore them.
-    LostFiles,
-    /// This member serves clients, but its cluster was bootstrapped without the given member, which holds the data of
-    /// another cluster.
-    SecondCluster(Id),
-    /// This voter is degraded: its connection to the given leader is too slow or lossy to serve clients.
-    Degraded(Id),
-}
-
-impl Unready {
-    /// Whether a healthy member passes through this state when it starts.
-    pub(crate) fn is_usual_at_start(&self) -> bool {
-        matches!(
-            self,
-            Unready::Starting
-                | Unready::Problem(
-                    Problem::NotAdmitted(peers::Problem::Empty(_) | peers::Problem::Unknown(_))
-                        | Problem::NoLeader(None)
-                        | Problem::NoMajority(None)
-                        | Problem::Behind
-                        | Problem::Unlinked(_)
-                )
-        )
-    }
-}
-
-impl fmt::Display for Unready {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Unready::Problem(problem) => problem.fmt(f),
-            Unready::Starting => f.write_str("this server has just started, and waits for the other servers' answers"),
-            Unready::Stopped(stop) => stop.fmt(f),
-            Unready::SecondCluster(id) => write!(
-                f,
-                "member {id} runs with the data of another cluster, and this one was founded without it, probably after a loss of \
-                 directories. Both may have granted the same lock. To keep that member's data: stop all members, move the others' \
-                 directories aside, run `leasekv-server member recover` at member {id}, and start all with --members. To keep this \
-                 cluster's data: stop member {id}, move its directory aside, and start it again"
-            ),
-            Unready::Degraded(id) => write!(
-                f,
-                "this member cannot serve clients, although the others can: its link to the leader, member {id}, is too poor. \
-                 Check the MTU, packet loss and bandwidth at both ends"
-            ),
-            Unready::LostFiles => f.write_str(
-                "files of the data directory were removed or replaced, so this member stores nothing more. It ends if the other members work. \
-                 Otherwise do not stop it, because its memory may be the last copy: save that with \
-                 `leasekv-server --dump --at HOST:PORT > backup.resp`",
-            ),
-            Unready::DiskHangs => write!(
-                f,
-                "the disk hangs: it has completed no write for {} s or more, so this member counts for no majority. Stop no other member until this has ended",
-                DISK_HANGS_AFTER.as_secs()
-            ),
-        }
-    }
-}
-
-/// The reasons for not being ready that concern Raft and the connections to the peers. The crate-private `Unready` adds
-/// the other reasons.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Problem {
+pub(crate) enum Problem {
     /// This member must not take part in Raft, for one of two reasons:
     /// - A peer has rejected it for having lost data, or for no longer belonging to the cluster.
     /// - Its data directory is empty, and it cannot rule out that it has lost data.
@@ -104,6 +33,35 @@ pub enum Problem {
     /// This member serves clients, but lacks a connection to or from the given voter. Two members need one connection
     /// in each direction.
     Unlinked(Id),
+    /// This member is the only voter, and has just started. It waits briefly for responses from its learners or from
+    /// the other addresses in `--members`, because those responses may reveal a split brain.
+    Starting,
+    /// This member has stopped serving, because its data may be outdated or wrong.
+    Stopped(Stop),
+    /// This member's disk completes no writes. It may still serve clients, but does not count towards a commit quorum.
+    DiskHangs,
+    /// Files were removed from the data directory, and the member cannot restore them.
+    LostFiles,
+    /// This member serves clients, but its cluster was bootstrapped without the given member, which holds the data of
+    /// another cluster.
+    SecondCluster(Id),
+    /// This voter is degraded: its connection to the given leader is too slow or lossy to serve clients.
+    Degraded(Id),
+}
+
+impl Problem {
+    /// Whether a healthy member passes through this state when it starts.
+    pub(crate) fn is_usual_at_start(&self) -> bool {
+        matches!(
+            self,
+            Problem::Starting
+                | Problem::NotAdmitted(peers::Problem::Empty(_) | peers::Problem::Unknown(_))
+                | Problem::NoLeader(None)
+                | Problem::NoMajority(None)
+                | Problem::Behind
+                | Problem::Unlinked(_)
+        )
+    }
 }
 
 impl fmt::Display for Problem {
@@ -120,6 +78,30 @@ impl fmt::Display for Problem {
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
             Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
             Problem::Unlinked(id) => write!(f, "this member and member {id} are not connected in both directions"),
+            Problem::Starting => f.write_str("this server has just started, and waits for the other servers' answers"),
+            Problem::Stopped(stop) => stop.fmt(f),
+            Problem::SecondCluster(id) => write!(
+                f,
+                "member {id} runs with the data of another cluster, and this one was founded without it, probably after a loss of \
+                 directories. Both may have granted the same lock. To keep that member's data: stop all members, move the others' \
+                 directories aside, run `leasekv-server member recover` at member {id}, and start all with --members. To keep this \
+                 cluster's data: stop member {id}, move its directory aside, and start it again"
+            ),
+            Problem::Degraded(id) => write!(
+                f,
+                "this member cannot serve clients, although the others can: its link to the leader, member {id}, is too poor. \
+                 Check the MTU, packet loss and bandwidth at both ends"
+            ),
+            Problem::LostFiles => f.write_str(
+                "files of the data directory were removed or replaced, so this member stores nothing more. It ends if the other members work. \
+                 Otherwise do not stop it, because its memory may be the last copy: save that with \
+                 `leasekv-server --dump --at HOST:PORT > backup.resp`",
+            ),
+            Problem::DiskHangs => write!(
+                f,
+                "the disk hangs: it has completed no write for {} s or more, so this member counts for no majority. Stop no other member until this has ended",
+                DISK_HANGS_AFTER.as_secs()
+            ),
         }
     }
 }
@@ -148,15 +130,12 @@ mod tests {
     fn only_the_waits_of_a_healthy_member_are_usual_at_its_start() {
         use Problem::*;
         let (id, unknown, empty) = (Id(2), peers::Problem::Unknown(Id(2)), peers::Problem::Empty(Id(2)));
-        for problem in
-            [NotAdmitted(unknown), NotAdmitted(empty), NoLeader(None), NoMajority(None), Behind, Unlinked(id)]
-        {
-            assert!(Unready::Problem(problem).is_usual_at_start(), "{problem:?}");
+        let waits = [NoLeader(None), NoMajority(None), Behind, Unlinked(id), Starting];
+        for reason in [NotAdmitted(unknown), NotAdmitted(empty)].iter().chain(&waits) {
+            assert!(reason.is_usual_at_start(), "{reason:?}");
         }
-        assert!(Unready::Starting.is_usual_at_start());
         let problems = [NotAdmitted(peers::Problem::Stranger(id)), NoLeader(Some(id)), NoMajority(Some(id))];
-        let others = [Unready::LostFiles, Unready::SecondCluster(id), Unready::Degraded(id)];
-        for reason in problems.map(Unready::Problem).iter().chain(&others) {
+        for reason in problems.iter().chain(&[LostFiles, SecondCluster(id), Degraded(id)]) {
             assert!(!reason.is_usual_at_start(), "{reason:?}");
         }
     }

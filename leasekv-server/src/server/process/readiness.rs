@@ -10,7 +10,7 @@
 
 use log::Level;
 
-use super::problem::{Problem, Unready};
+use super::problem::Problem;
 use crate::member::peers;
 use crate::member::peers::handshake::DiskState;
 use crate::member::peers::split_brain::ServingState;
@@ -74,16 +74,16 @@ impl Facts<'_> {
     /// If several reasons apply, a root cause such as a hanging disk takes precedence over a [`problem`](Self::problem)
     /// that may result from it. The [`rival`](peers::Peers::rival) closure returns an initial voter that keeps
     /// connecting with the data of another cluster. It is called only if the member is serving.
-    pub(super) fn unready(&self, rival: impl FnOnce() -> Option<Id>) -> Option<Unready> {
+    pub(super) fn unready(&self, rival: impl FnOnce() -> Option<Id>) -> Option<Problem> {
         match (self.disk, self.serving_state) {
-            (DiskState::Hangs, _) => Some(Unready::DiskHangs),
-            (DiskState::LostFiles, _) => Some(Unready::LostFiles),
-            (DiskState::Works, ServingState::Starting) => Some(Unready::Starting),
-            (DiskState::Works, ServingState::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
+            (DiskState::Hangs, _) => Some(Problem::DiskHangs),
+            (DiskState::LostFiles, _) => Some(Problem::LostFiles),
+            (DiskState::Works, ServingState::Starting) => Some(Problem::Starting),
+            (DiskState::Works, ServingState::Stopped(stop)) => Some(Problem::Stopped(stop.clone())),
             (DiskState::Works, ServingState::Serving) => {
                 let problem = self.problem().or(self.is_behind_after_snapshot.then_some(Problem::Behind));
-                let degraded = self.degraded_link.filter(|_| !self.is_refused()).map(Unready::Degraded);
-                rival().map(Unready::SecondCluster).or(degraded).or(problem.map(Unready::Problem))
+                let degraded = self.degraded_link.filter(|_| !self.is_refused()).map(Problem::Degraded);
+                rival().map(Problem::SecondCluster).or(degraded).or(problem)
             }
         }
     }
@@ -135,8 +135,8 @@ impl Facts<'_> {
 
 /// The level at which a reason is logged. Reasons that are expected, for a new member or during startup, are not
 /// warnings.
-pub(super) fn level_of(reason: &Unready, is_starting: bool) -> Level {
-    let is_new = matches!(reason, Unready::Problem(Problem::Joining | Problem::Learner));
+pub(super) fn level_of(reason: &Problem, is_starting: bool) -> Level {
+    let is_new = matches!(reason, Problem::Joining | Problem::Learner);
     if is_new || is_starting && reason.is_usual_at_start() { Level::Info } else { Level::Warn }
 }
 
@@ -165,7 +165,7 @@ mod tests {
         degraded_link: None,
     };
 
-    fn reason(facts: Facts<'_>) -> Option<Unready> {
+    fn reason(facts: Facts<'_>) -> Option<Problem> {
         facts.unready(|| None)
     }
 
@@ -176,7 +176,7 @@ mod tests {
         let leaderless = Facts { role: Role::Leaderless, refused_peer: Some(PEER), ..READY };
         assert_eq!(leaderless.problem(), Some(Problem::NoLeader(Some(PEER))));
         let storing = Facts { is_behind_after_snapshot: true, ..READY };
-        assert_eq!((storing.problem(), reason(storing)), (None, Some(Unready::Problem(Problem::Behind))));
+        assert_eq!((storing.problem(), reason(storing)), (None, Some(Problem::Behind)));
     }
 
     #[test]
@@ -235,28 +235,28 @@ mod tests {
         assert_eq!(unlinked.problem(), Some(Problem::Unlinked(PEER)));
         assert_eq!(Facts { is_voter: false, may_be_learner: true, ..unlinked }.problem(), None);
         let leaderless = Facts { role: Role::Leaderless, is_behind_after_snapshot: true, ..unlinked };
-        assert_eq!(reason(leaderless), Some(Unready::Problem(Problem::NoLeader(None))));
+        assert_eq!(reason(leaderless), Some(Problem::NoLeader(None)));
     }
 
     #[test]
     fn a_cause_is_named_before_what_follows_from_it() {
         let degraded = Facts { role: Role::Follower { is_current: false }, degraded_link: Some(PEER), ..READY };
-        assert_eq!(reason(degraded), Some(Unready::Degraded(PEER)));
+        assert_eq!(reason(degraded), Some(Problem::Degraded(PEER)));
         let refused = Facts { admission: Some(REFUSED), ..degraded };
-        assert_eq!(reason(refused), Some(Unready::Problem(Problem::NotAdmitted(REFUSED))));
-        assert_eq!(degraded.unready(|| Some(PEER)), Some(Unready::SecondCluster(PEER)));
-        assert_eq!(reason(Facts { serving_state: &ServingState::Starting, ..degraded }), Some(Unready::Starting));
+        assert_eq!(reason(refused), Some(Problem::NotAdmitted(REFUSED)));
+        assert_eq!(degraded.unready(|| Some(PEER)), Some(Problem::SecondCluster(PEER)));
+        assert_eq!(reason(Facts { serving_state: &ServingState::Starting, ..degraded }), Some(Problem::Starting));
         let stopped = Facts { serving_state: &ServingState::Stopped(Stop::ForgotPeer(PEER)), ..degraded };
-        assert_eq!(stopped.unready(|| Some(PEER)), Some(Unready::Stopped(Stop::ForgotPeer(PEER))));
-        assert_eq!(reason(Facts { disk: DiskState::Hangs, ..stopped }), Some(Unready::DiskHangs));
-        assert_eq!(reason(Facts { disk: DiskState::LostFiles, ..stopped }), Some(Unready::LostFiles));
+        assert_eq!(stopped.unready(|| Some(PEER)), Some(Problem::Stopped(Stop::ForgotPeer(PEER))));
+        assert_eq!(reason(Facts { disk: DiskState::Hangs, ..stopped }), Some(Problem::DiskHangs));
+        assert_eq!(reason(Facts { disk: DiskState::LostFiles, ..stopped }), Some(Problem::LostFiles));
     }
 
     #[test]
     fn the_usual_waits_of_a_start_are_no_warnings() {
         let levels = |reason| [true, false].map(|is_starting| level_of(&reason, is_starting));
-        assert_eq!(levels(Unready::Problem(Problem::NoLeader(None))), [Level::Info, Level::Warn]);
-        assert_eq!(levels(Unready::Problem(Problem::Joining)), [Level::Info; 2]);
-        assert_eq!(levels(Unready::DiskHangs), [Level::Warn; 2]);
+        assert_eq!(levels(Problem::NoLeader(None)), [Level::Info, Level::Warn]);
+        assert_eq!(levels(Problem::Joining), [Level::Info; 2]);
+        assert_eq!(levels(Problem::DiskHangs), [Level::Warn; 2]);
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A member's handshake is accepted only if all of these checks pass:
 //!
-//! 1. It arrives at `--listen`, and uses the same protocol version.
+//! 1. It arrives at `--listen`, uses the same protocol version, and comes from a release after 0.6.0.
 //! 2. The sender has the members' password, and a certificate if TLS is enabled.
 //! 3. It names this cluster and this member as its destination, and the sender may be a member of the cluster.
 //! 4. No other running process is connected under the same member ID. Otherwise two processes could vote as one member.
@@ -12,8 +12,7 @@
 //! Terms:
 //!
 //! - The *hello* is the first frame from a member, with the sender's ID, cluster ID and password. The same frame also
-//!   holds a `Handshake`, which describes the sender's data directory. The earliest server release sends no
-//!   `Handshake`.
+//!   holds a `Handshake`, which describes the sender's data directory.
 //! - A *stranger* is a member of another cluster that has the same member IDs.
 //! - A handshake's *lineage* holds the random IDs by which strangers are recognized.
 //! - `member recover` is the disaster recovery tool that turns one member into a new cluster. The other members of the
@@ -30,10 +29,10 @@ use super::connections::{Connection, Remote};
 use super::shared::Shared;
 use super::slots;
 use crate::member::ConnectionId;
+use crate::member::peers;
 use crate::member::peers::handshake::{Handshake, Refusal};
-use crate::member::peers::{self, former};
 use crate::server::process::checksums::DAMAGED;
-use crate::server::process::frames::{self, Hello};
+use crate::server::process::frames::{self, Hello, Response};
 use crate::server::process::system;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -96,22 +95,31 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             Err("this is the --listen-standalone port, but members must use the --listen port".to_owned())
         }
         frames::VERSION => {
-            let Some(frame) = frames::next(bytes, &mut at, frames::MAX_HELLO_BYTES)? else {
+            let Some(frame) = frames::next(bytes, &mut at)? else {
                 return Ok(0);
             };
             let (hello, handshake) =
                 frames::read_hello(frame).inspect_err(|problem| note_if_damaged(problem, connection, shared))?;
-            connection.liveness.has_checksums = frames::offers_checksums(frame)?;
             let from = hello.from;
-            let checked = authenticate(&hello, connection.stream.is_certified(), shared);
-            if checked.is_ok() && is_former_member(&hello, handshake.as_ref(), shared) {
+            let checked = match handshake {
+                // A corrupted length has cut the frame short, for no release sends more before it has a response.
+                None if at < bytes.len() => {
+                    note_if_damaged(DAMAGED, connection, shared);
+                    return Err(DAMAGED.to_owned());
+                }
+                None => Err(frames::too_old(from)),
+                Some(sent) => authenticate(&hello, connection.stream.is_certified(), shared).map(|()| sent),
+            };
+            if checked.as_ref().is_ok_and(|sent| is_former_member(&hello, sent, shared)) {
                 dismiss(connection, from);
                 return Ok(bytes.len());
             }
-            let checked = checked.and_then(|()| check_identity(&hello, shared));
-            checked.and_then(|()| match shared.node.peers.may_be_member(from, handshake.as_ref()) {
-                true => Ok((from, handshake)),
-                false => Err(format!("there is no other member {from}")),
+            checked.and_then(|sent| {
+                check_identity(&hello, shared)?;
+                match shared.node.peers.may_be_member(from, &sent) {
+                    true => Ok((from, sent)),
+                    false => Err(format!("there is no other member {from}")),
+                }
             })
         }
         _ => Err(format!(
@@ -123,35 +131,20 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         // Either a copy of a running member's directory was started, or the member's machine has just restarted. Close
         // the connection without a response, so that the sender soon tries again. If the machine has restarted, its old
         // connection will have gone silent by then, and the new one is accepted.
-        Ok((from, Some(handshake)))
+        Ok((from, handshake))
             if shared.node.peers.would_displace(from, &handshake) && is_running(from, shared, now) =>
         {
             format!("another process is still connected as member {from}")
         }
         Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
-            let is_stale_handshake =
-                handshake.as_ref().is_some_and(|handshake| peers.is_stale_handshake(from, handshake));
-            let answer = peers.receive_handshake(from, handshake.as_ref());
-            let has_lineage = handshake.as_ref().is_some_and(|sent| sent.lineage.is_some());
-            match &answer {
-                // A sender without a lineage runs release 0.1.0, which cannot decode `Refusal::Stranger`. Send the
-                // reason as text instead.
-                Some(answer) if answer.refusal == Some(Refusal::Stranger) && !has_lineage => {
-                    let reason = peers::refusal_message(from, Refusal::Stranger);
-                    frames::write_refusal(&reason, connection.output.buffer_mut());
-                }
-                // The sender has sent only a hello, without a `Handshake`. Its release takes a refusal with an empty
-                // text as acceptance.
-                None => frames::write_refusal("", connection.output.buffer_mut()),
-                Some(answer) => {
-                    let time = shared.node.member.time_report(now);
-                    frames::write_response_with(answer, Some(time), connection.output.buffer_mut());
-                }
-            }
-            let refusal = answer.and_then(|answer| answer.refusal);
-            if let (Some(Refusal::Stranger), Some(handshake)) = (refusal, &handshake) {
-                peers.note_stranger_call(now, from, handshake);
+            let is_stale_handshake = peers.is_stale_handshake(from, &handshake);
+            let answer = peers.receive_handshake(from, &handshake);
+            let refusal = answer.refusal;
+            let response = Response::Answer(answer, shared.node.member.time_report(now));
+            frames::write_response(&response, connection.output.buffer_mut());
+            if refusal == Some(Refusal::Stranger) {
+                peers.note_stranger_call(now, from, &handshake);
             }
             match refusal {
                 None => {
@@ -168,7 +161,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             }
         }
         Err(refusal) => {
-            frames::write_refusal(&refusal, connection.output.buffer_mut());
+            frames::write_response(&Response::Refusal(refusal.clone()), connection.output.buffer_mut());
             refusal
         }
     };
@@ -184,7 +177,7 @@ fn dismiss(connection: &mut Connection, from: Id) {
          recovery was a mistake, stop this member, and start the former members again",
         connection.from
     );
-    frames::write_response(&former::removal_response(), connection.output.buffer_mut());
+    frames::write_response(&Response::Dismissal, connection.output.buffer_mut());
     connection.is_closing = true;
 }
 
@@ -197,11 +190,11 @@ fn is_running(member: Id, shared: &Shared, now: Time) -> bool {
 }
 
 /// Whether the sender was in the same cluster as this member before `member recover` created a new cluster here.
-fn is_former_member(hello: &Hello<'_>, handshake: Option<&Handshake>, shared: &Shared) -> bool {
+fn is_former_member(hello: &Hello<'_>, handshake: &Handshake, shared: &Shared) -> bool {
     let (identity, peers) = (&shared.node.identity, &shared.node.peers);
     hello.cluster != identity.cluster
         && hello.to == identity.id
-        && handshake.is_some_and(|sent| peers.is_former_member(hello.from, hello.cluster, sent))
+        && peers.is_former_member(hello.from, hello.cluster, handshake)
 }
 
 /// Checks the password and the certificate of another member. The error is the reason to refuse it.

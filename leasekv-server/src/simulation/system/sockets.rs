@@ -107,8 +107,6 @@ pub(crate) fn keep_alive(_: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn limit_retransmission(_: &TcpStream, _: Duration) {}
-
 pub(crate) fn reset_on_close(socket: &TcpStream) -> io::Result<()> {
     with_network(|network| network.socket(socket.0).resets_on_close = true);
     Ok(())

@@ -2,6 +2,7 @@
 
 mod command_line;
 mod log_versions;
+mod old_peers;
 mod platforms;
 mod releases;
 mod upgrading;

@@ -54,7 +54,7 @@ enum Access {
 /// The keys that the scripts of one request have accessed, in order. Unlike [`Calls`], this omits the values, so it is
 /// cheap to send to another member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Accesses {
+pub struct Accesses {
     all: Vec<Access>,
     /// Whether the recording was cut short, so that later accesses are missing.
     is_incomplete: bool,

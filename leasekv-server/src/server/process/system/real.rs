@@ -18,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::Pause;
 use crate::redis::Stopwatch;
 
-pub(crate) use crate::server::process::kernel::{keep_alive, limit_retransmission, resident_bytes};
+pub(crate) use crate::server::process::kernel::{keep_alive, resident_bytes};
 pub(crate) use crate::server::process::signals::Signals;
 pub(crate) use crate::server::storage::directory::Directory;
 pub(crate) use mio::event::Event;

@@ -129,9 +129,6 @@ pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
             Ok(())
         }
         Some(leader) if !node.peers.is_linked(leader) => Err(IN_PROGRESS),
-        Some(leader) if !node.peers.takes_failover_requests(leader) => {
-            Err(Error::constant("ERR The leader runs an older release, which hands over only when it is stopped"))
-        }
         Some(_) => node.peers.request_failover().then_some(()).ok_or(IN_PROGRESS),
     }
 }
