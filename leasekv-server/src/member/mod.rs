@@ -57,7 +57,7 @@ mod view;
 pub use self::log::{ApplyObserver, Batch, Checkpoint, batch, run_without_replies};
 pub(crate) use clients::REPLY_BYTES_PER_TURN;
 pub use clients::{ConnectionId, Outgoing, Request, SHORT_REPLY_BYTES};
-pub(crate) use clients::{Delivery, NOBODY_DIRECT, Port, Viewers, may_wait, tracking};
+pub(crate) use clients::{NOBODY_DIRECT, Port, Viewers, may_wait, tracking};
 #[cfg(test)]
 pub(crate) use cluster::PACES_ONLY_IDLE_DISKS;
 pub use cluster::goal;

@@ -21,8 +21,8 @@ use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    Admission, ConnectionId, Delivery, Interest, NOBODY, NOBODY_DIRECT, Outgoing, Packed, REPLY_BYTES_PER_TURN,
-    Request, RequestPath, SkipCheck, Submitted, Viewers, may_wait,
+    Admission, ConnectionId, Interest, NOBODY, NOBODY_DIRECT, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request,
+    RequestPath, SkipCheck, Submitted, Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
@@ -400,11 +400,6 @@ impl Member {
     /// Passes the replies to `give` and removes them. Each connection's replies are in the order of its requests.
     pub fn drain_outgoing(&mut self, give: impl FnMut(ConnectionId, Outgoing<'_>)) {
         self.clients.replies.drain(give);
-    }
-
-    /// Like [`drain_outgoing`](Self::drain_outgoing), with the invalidations between the replies.
-    pub(crate) fn drain_deliveries(&mut self, give: impl FnMut(ConnectionId, Delivery<'_>)) {
-        self.clients.replies.drain_all(give);
     }
 
     /// Takes the commands that scripts have called, for the `MONITOR` clients that should see them.

@@ -479,7 +479,8 @@ mod tests {
             let text = match answer {
                 Outgoing::Reply(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
                 Outgoing::Redirect(_) => "redirected".to_owned(),
-                Outgoing::Close => "closed".to_owned(),
+                Outgoing::Close | Outgoing::Flooded => "closed".to_owned(),
+                Outgoing::Invalidation(_) => return,
             };
             replies.push((connection.0, text));
         });

@@ -44,7 +44,6 @@ pub(super) use connections::{Clients, RequestPath};
 pub(super) use direct::Requests;
 pub(crate) use paused::REPLY_BYTES_PER_TURN;
 pub(super) use proposal::{Load, Proposal, TriedReplies};
-pub(crate) use replies::Delivery;
 pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub use request::{ConnectionId, NOBODY, Request};
 pub(super) use request::{Interest, Packed, Submitted};

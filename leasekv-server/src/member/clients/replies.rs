@@ -31,25 +31,19 @@ pub enum Outgoing<'a> {
     /// The connection must be closed without a reply, because it is unknown whether the request took effect. The
     /// connection's later requests get no reply either.
     Close,
+    /// Like `Close`, because the memory limit for replies was exceeded.
+    Flooded,
+    /// A message for a client that uses `CLIENT TRACKING`. It answers no request.
+    Invalidation(Invalidation),
 }
 
 pub(crate) type Key = Arc<[u8]>;
 
 /// What a client must drop from its cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Invalidation {
+pub enum Invalidation {
     Keys(Arc<[Key]>),
     All,
-}
-
-/// An [`Outgoing`], which is the outcome of a request, or another event for a client. This is a separate type because
-/// [`Outgoing`] is public and exhaustive, and so cannot gain a variant.
-#[derive(Debug)]
-pub(crate) enum Delivery<'a> {
-    Outcome(Outgoing<'a>),
-    Invalidation(Invalidation),
-    /// Announces that the next outcome closes the connection because the memory limit for replies was exceeded.
-    Flooded,
 }
 
 /// One outcome or invalidation in [`Replies`]. `Reply` and `Redirect` hold the length of their bytes in the shared
@@ -198,17 +192,8 @@ impl Replies {
         !self.closed.is_empty() && self.closed.contains(&connection)
     }
 
-    /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
+    /// Drains the buffer: calls `give` for each item, oldest first.
     pub(crate) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Outgoing<'_>)) {
-        self.drain_all(|to, delivery| {
-            if let Delivery::Outcome(outgoing) = delivery {
-                give(to, outgoing);
-            }
-        });
-    }
-
-    /// Like [`drain`](Self::drain), but also passes on the invalidations and [`Delivery::Flooded`].
-    pub(crate) fn drain_all(&mut self, mut give: impl FnMut(ConnectionId, Delivery<'_>)) {
         let mut rest = &self.shared[..];
         let mut next = |length| rest.split_off(..length).expect("the buffer holds the bytes of every slot");
         for (connection, slot) in self.slots.drain(..) {
@@ -216,18 +201,11 @@ impl Replies {
                 Slot::Reply(length) => Outgoing::Reply(next(length).into()),
                 Slot::LongReply(bytes) => Outgoing::Reply(bytes.into()),
                 Slot::Redirect(length) => Outgoing::Redirect(next(length)),
-                Slot::Close => {
-                    if self.flooded.contains(&connection) {
-                        give(connection, Delivery::Flooded);
-                    }
-                    Outgoing::Close
-                }
-                Slot::Invalidation(invalidation) => {
-                    give(connection, Delivery::Invalidation(invalidation));
-                    continue;
-                }
+                Slot::Close if self.flooded.contains(&connection) => Outgoing::Flooded,
+                Slot::Close => Outgoing::Close,
+                Slot::Invalidation(invalidation) => Outgoing::Invalidation(invalidation),
             };
-            give(connection, Delivery::Outcome(outgoing));
+            give(connection, outgoing);
         }
         self.shared.clear();
         self.shared.shrink_to(KEPT_BYTES);
@@ -250,8 +228,8 @@ mod tests {
                 assert!(bytes.iter().all(|byte| u64::from(*byte) == to.0));
                 lengths.push((to.0, Some(bytes.len())));
             }
-            Outgoing::Redirect(_) => panic!("a redirect"),
-            Outgoing::Close => lengths.push((to.0, None)),
+            Outgoing::Flooded => lengths.push((to.0, None)),
+            other => panic!("{other:?}"),
         });
         lengths
     }

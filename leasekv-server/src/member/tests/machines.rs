@@ -168,7 +168,8 @@ impl Machines {
                 let reply = match answer {
                     Outgoing::Reply(bytes) => String::from_utf8_lossy(&bytes).replace("\r\n", " "),
                     Outgoing::Redirect(bytes) => String::from_utf8_lossy(bytes).replace("\r\n", " "),
-                    Outgoing::Close => "closed".to_owned(),
+                    Outgoing::Close | Outgoing::Flooded => "closed".to_owned(),
+                    Outgoing::Invalidation(_) => return,
                 };
                 self.replies.insert(connection, reply.trim_end().to_owned());
             });

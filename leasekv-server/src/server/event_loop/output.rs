@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::closing::{close, close_now, unblock_if_closed};
 use super::lingering::Lingering;
 use crate::member::tracking::Invalidation;
-use crate::member::{ConnectionId, Delivery, Outgoing};
+use crate::member::{ConnectionId, Outgoing};
 use crate::redis::reply::Shape;
 use crate::server::process::system::Registry;
 use crate::server::session::commands::channels::{self, PushBudget};
@@ -68,21 +68,10 @@ impl Output {
             let limit = settings.max_unread_bytes();
             Some(format!("unread replies would exceed {limit} bytes, which is twice --max-buffers plus 32 MiB"))
         };
-        node.member.drain_deliveries(|to, delivery| {
-            let outgoing = match delivery {
-                Delivery::Outcome(outgoing) => outgoing,
-                // This client's replies exceed the memory limit. The member's next delivery closes the connection, so
-                // only record the reason here.
-                Delivery::Flooded => {
-                    if let Some(client) = connections.by_id(to.0).and_then(Connection::client_mut) {
-                        client.closing_reason = flooded();
-                    }
-                    return;
-                }
-                Delivery::Invalidation(keys) => {
-                    return tracking::deliver(to.0, &keys, connections, &mut budget, &mut self.dirty);
-                }
-            };
+        node.member.drain_outgoing(|to, outgoing| {
+            if let Outgoing::Invalidation(keys) = &outgoing {
+                return tracking::deliver(to.0, keys, connections, &mut budget, &mut self.dirty);
+            }
             let Some(connection) = connections.by_id(to.0) else {
                 return;
             };
@@ -102,6 +91,11 @@ impl Output {
                 Outgoing::Reply(bytes) => Some(bytes),
                 Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => Some(bytes.into()),
                 Outgoing::Redirect(_) | Outgoing::Close => None,
+                Outgoing::Flooded => {
+                    client.closing_reason = flooded();
+                    None
+                }
+                Outgoing::Invalidation(_) => unreachable!("it was delivered above"),
             };
             if reply.as_ref().is_some_and(|bytes| !fits(bytes)) {
                 client.closing_reason = flooded();

@@ -418,7 +418,7 @@ impl Tracking {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::clients::replies::Delivery;
+    use crate::member::clients::replies::Outgoing;
     use crate::member::clients::{Clients, Pop};
     use crate::redis::look_up;
     use leasekv::consensus::Term;
@@ -447,12 +447,12 @@ mod tests {
     /// The invalidated keys, with `*` for all.
     fn invalidated(clients: &mut Clients) -> String {
         let mut all = Vec::new();
-        clients.replies.drain_all(|_, delivery| match delivery {
-            Delivery::Invalidation(Invalidation::Keys(keys)) => {
+        clients.replies.drain(|_, outgoing| match outgoing {
+            Outgoing::Invalidation(Invalidation::Keys(keys)) => {
                 all.extend(keys.iter().map(|it| it.escape_ascii().to_string()))
             }
-            Delivery::Invalidation(Invalidation::All) => all.push("*".to_owned()),
-            Delivery::Outcome(_) | Delivery::Flooded => {}
+            Outgoing::Invalidation(Invalidation::All) => all.push("*".to_owned()),
+            _ => {}
         });
         all.join(" ")
     }
