@@ -17,6 +17,7 @@ mod info_log;
 mod kv_script;
 mod machine;
 mod model;
+mod new_leader;
 mod pinned;
 mod script;
 mod slices;
@@ -83,6 +84,7 @@ scripts! { consensus, crate::consensus_script::ConsensusScript:
     forged_receipts,
     fuller_log_wins,
     hand_over,
+    hand_over_counts_once,
     late_messages,
     lease,
     lost_first_entry,

@@ -11,83 +11,9 @@ use super::server::Redis;
 use super::setting::{Port, Setting};
 use crate::cluster::{Cluster, STANDALONE};
 
-/// The requests to send to both servers. Each line uses a new connection, and `|` separates requests.
-const STREAMS: &str = "
-    PING | PING a | PING a b | ECHO | ECHO a | ECHO a b
-    AUTH | AUTH a | AUTH a b | AUTH default b | AUTH default a b | PING
-    HELLO 1 | HELLO x | HELLO 2 a | HELLO 2 AUTH a b | HELLO 2 AUTH default | HELLO 2 SETNAME
-    HELLO 2 SETNAME 'a b' | CLIENT GETNAME
-    SELECT | SELECT 0 | SELECT a | SELECT 0 0 | SELECT '' | SELECT 01 | SELECT +1 | SELECT -1 | SELECT 15 | SELECT 16
-    SELECT 2147483648 | SELECT -2147483649 | SELECT 99999999999999999999
-    SET a 0 | SELECT 1 | GET a | SET a 1 | SET b 1 | DBSIZE | SELECT 15 | APPEND a 15 | RPUSH l 15 | EXISTS b l
-    INFO keyspace | GET a | SELECT 1 | GET a | SELECT x | GET a | SELECT 16 | GET a | SELECT 15 | GET a | LRANGE l 0 -1
-    SELECT 1 | DEL b | KEYS * | SCAN 0 | GET a | CLIENT SETNAME x | RESET | GET a | KEYS *
-    SELECT 1 | PEXPIRE a 100000000 | MSETNX a 1 c 1 | SELECT 2 | MSETNX a 1 c 1 | FLUSHDB x | FLUSHDB | DBSIZE
-    SELECT 1 | DBSIZE | FLUSHDB | DBSIZE | SELECT 15 | DBSIZE
-    INFO keyspace | FLUSHALL x | SELECT 15 | DBSIZE | SELECT 9 | FLUSHALL | SELECT 15 | DBSIZE
-    INFO keyspace | DBSIZE
-    CONFIG GET databases
-    CLIENT | CLIENT a | CLIENT ID a | CLIENT GETNAME a | CLIENT INFO a
-    CLIENT SETNAME | CLIENT SETNAME 'a b' | CLIENT SETNAME a | CLIENT GETNAME | CLIENT SETNAME '' | CLIENT GETNAME
-    CLIENT SETNAME a | RESET | CLIENT GETNAME | RESET a
-    CLIENT LIST a | CLIENT LIST TYPE | CLIENT LIST TYPE a | CLIENT LIST TYPE normal a | CLIENT LIST TYPE master
-    CLIENT LIST TYPE replica | CLIENT LIST TYPE SLAVE | CLIENT LIST TYPE pubsub
-    CLIENT LIST ID | CLIENT LIST ID a | CLIENT LIST ID 0 | CLIENT LIST ID 0 -1 | CLIENT LIST ID 1 TYPE normal
-    CLIENT TRACKING | CLIENT TRACKING a | CLIENT TRACKING ON a | CLIENT TRACKING ON PREFIX | CLIENT TRACKING ON PREFIX a
-    CLIENT TRACKING ON REDIRECT | CLIENT TRACKING ON REDIRECT a | CLIENT TRACKING ON REDIRECT 0 | CLIENT TRACKING OFF REDIRECT -1
-    CLIENT TRACKING ON OPTIN OPTOUT | CLIENT TRACKING ON BCAST OPTIN | CLIENT CACHING YES | CLIENT GETREDIR | CLIENT TRACKINGINFO
-    CLIENT TRACKING ON OPTIN | CLIENT TRACKING ON OPTOUT | CLIENT TRACKING ON BCAST | CLIENT CACHING NO | CLIENT CACHING a
-    CLIENT TRACKING ON OPTIN NOLOOP | CLIENT CACHING YES | CLIENT GETREDIR | CLIENT TRACKINGINFO | PING | CLIENT TRACKINGINFO
-    CLIENT TRACKING ON BCAST PREFIX b PREFIX a | CLIENT TRACKING ON BCAST PREFIX ab | CLIENT TRACKINGINFO | RESET | CLIENT GETREDIR
-    MULTI | CLIENT TRACKING ON | CLIENT GETREDIR | EXEC | GET t | DEL t | MONITOR a | MONITOR | GET t | RESET | GET t
-    COMMAND INFO monitor | CONFIG GET tracking-table-max-keys
-    CLIENT NO-EVICT | CLIENT NO-EVICT a | CLIENT NO-EVICT on | CLIENT NO-EVICT OFF
-    CONFIG | CONFIG a | CONFIG GET | CONFIG GET zqxj | CONFIG RESETSTAT | CONFIG RESETSTAT a
-    COMMAND a | COMMAND COUNT a | CLUSTER | CLUSTER a | CLUSTER KEYSLOT | INFO zqxj
-    SHUTDOWN ABORT | SHUTDOWN abort abort | SHUTDOWN a | SHUTDOWN NOSAVE SAVE | SHUTDOWN NOW ABORT | SHUTDOWN NOW a
-    EXEC | DISCARD | EXEC a | DISCARD a | MULTI a | MULTI | MULTI | DISCARD | DISCARD
-    MULTI | zqxj | EXEC | PING
-    MULTI | EXEC a | PING
-    MULTI | RESET | EXEC
-    MULTI | EXEC | MULTI | MULTI | SET a 1 | EXEC | MULTI | SET a | SET a 2 | EXEC | GET a | MULTI | SET a 3 | EXEC a | EXEC
-    MULTI | GET a | SET a 2 | GET a | RPUSH a 1 | INCR a | MGET a a | EXEC | GET a | MULTI | SET a 9 | DISCARD | GET a
-    MULTI | SELECT 3 | SET b 1 | PING a b | PING | PING x | ECHO y | EXEC | GET b | SELECT 0 | GET b
-    SELECT 5 | MULTI | SET a 5 | GET a | EXEC | MULTI | GET a | EXEC | MULTI | SELECT 0 | GET a | EXEC | GET a
-    MULTI | SELECT 4 | DISCARD | SET c 1 | SELECT 4 | EXISTS c | FLUSHALL
-    MULTI | SHUTDOWN | EXEC | MULTI | DISCARD a | EXEC | MULTI | CLIENT a | EXEC | MULTI | MULTI a | EXEC
-    MULTI | ECHO a b | EXEC | MULTI | FLUSHALL a | EXEC | MULTI | SET a 1 | QUIT | PING
-    GET a
-    WATCH | WATCH a | MULTI | WATCH b | EXEC | UNWATCH a | UNWATCH
-    WATCH a | SET a 1 | MULTI | EXEC | MULTI | EXEC
-    WATCH a | SET a 1 | MULTI | PING | EXEC a | MULTI | EXEC | WATCH a | SET a 1 | EXEC a | MULTI | EXEC
-    WATCH a | SET a 1 | EXEC | DISCARD | MULTI | GET a | EXEC | WATCH a | SET a 1 | MULTI | zqxj | EXEC | MULTI | EXEC
-    WATCH a | SET a 1 | MULTI | UNWATCH | EXEC | MULTI | UNWATCH | EXEC | WATCH a | SET a 1 | UNWATCH | MULTI | EXEC
-    WATCH a | SET a 1 | MULTI | DISCARD | MULTI | EXEC | WATCH a | SET a 1 | RESET | MULTI | GET a | EXEC
-    WATCH a | SELECT 1 | SET a 1 | WATCH a | MULTI | EXEC | WATCH b | SELECT 0 | WATCH b | SELECT 1 | SET b 1 | MULTI | EXEC
-    SUBSCRIBE | SUBSCRIBE a b | GET a | CLIENT ID | MULTI | PING | PING x | PING x y | UNSUBSCRIBE a | PSUBSCRIBE a*
-    SUBSCRIBE a b | UNSUBSCRIBE a | PSUBSCRIBE a* | UNSUBSCRIBE | PUNSUBSCRIBE | PUNSUBSCRIBE | GET a
-    SUBSCRIBE a a | SUBSCRIBE a | UNSUBSCRIBE b a | UNSUBSCRIBE | PUNSUBSCRIBE x | SUBSCRIBE a | RESET | GET a
-    SSUBSCRIBE | SSUBSCRIBE a b | SUBSCRIBE a | PING | GET a | SUNSUBSCRIBE a | UNSUBSCRIBE | GET a | SUNSUBSCRIBE | GET a
-    SUNSUBSCRIBE | SUNSUBSCRIBE a | SPUBLISH a | SPUBLISH a b | SSUBSCRIBE a | RESET | PUBSUB SHARDNUMSUB a b
-    PUBSUB SHARDCHANNELS | PUBSUB SHARDCHANNELS a b | COMMAND GETKEYS SPUBLISH a b | COMMAND INFO ssubscribe sunsubscribe
-    CONFIG SET notify-keyspace-events KEA | CONFIG GET notify-* | CONFIG SET notify-keyspace-events q | CONFIG GET notify-*
-    CONFIG SET Notify-Keyspace-Events mEl$ | CONFIG GET notify-* | CONFIG SET notify-keyspace-events '' | CONFIG GET notify-*
-    CLIENT KILL | CLIENT KILL a | CLIENT KILL a b | CLIENT KILL ID | CLIENT KILL ID a | CLIENT KILL ID 0 | CLIENT KILL ID 1 ID
-    CLIENT KILL TYPE a | CLIENT KILL TYPE master | CLIENT KILL TYPE PUBSUB | CLIENT KILL USER a | CLIENT KILL SKIPME a
-    CLIENT KILL ADDR a | CLIENT KILL LADDR a | CLIENT KILL USER default TYPE normal | CLIENT KILL ID 999 SKIPME no | PING
-    SET a 1 | CLIENT KILL USER default SKIPME no | PING
-    MULTI | GET a | CLIENT KILL SKIPME no | EXEC | PING
-    WAIT | WAIT a 0 | WAIT 0 a | WAIT 0 -1 | WAIT 0 0 | WAIT -1 0 | SET a 1 | WAIT 0 0 | GET a | MULTI | WAIT 1 0 | EXEC
-    SLOWLOG | SLOWLOG a | SLOWLOG GET a | SLOWLOG GET -2 | SLOWLOG GET 1 2 | SLOWLOG LEN a | SLOWLOG HELP a | SLOWLOG GET 0
-    CONFIG GET slowlog-max-len | CONFIG GET slowlog-log-slower-than | CONFIG GET latency-monitor-threshold
-    CONFIG SET slowlog-max-len a | CONFIG SET slowlog-max-len -1 | CONFIG SET slowlog-log-slower-than -2
-    CONFIG SET slowlog-max-len 1 slowlog-max-len 2 | CONFIG SET slowlog-max-len 1 zqxj 2 | CONFIG GET slowlog-max-len
-    CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3 | SLOWLOG RESET | SET a 1 | SLOWLOG LEN | GET a | SLOWLOG LEN
-    CONFIG SET slowlog-log-slower-than -1 | SLOWLOG RESET | GET a | SLOWLOG GET -1 | EVAL \"return redis.call('slowlog','len')\" 0
-    LATENCY | LATENCY a | LATENCY LATEST | LATENCY HISTORY a | LATENCY GRAPH a | LATENCY RESET | LATENCY RESET a b
-    CONFIG RESETSTAT | LATENCY HISTOGRAM get zqxj | LATENCY HISTORY | LATENCY DOCTOR a
-    QUIT | PING
-    PING | QUIT | PING";
+/// The requests to send to both servers. Each line uses a new connection, and `|` separates requests. The indented line
+/// after it has Redis' replies in RESP2, with spaces for line ends. The program `server` replays those without a Redis.
+const RECORDED: &str = include_str!("connections.txt");
 
 /// Requests whose effects on the statistics are compared.
 const COUNTED: &str = "
@@ -133,7 +59,7 @@ pub(crate) fn compare() {
         let (ours, theirs) = (Cluster::with_data(1, &[STANDALONE]), Redis::start());
         ours.submit_with_retries(&["FLUSHALL"]);
         let addresses = [setting.address(&ours), theirs.address()];
-        for line in lines(STREAMS) {
+        for [line, recorded] in Vec::from_iter(lines(RECORDED)).as_chunks().0.iter().copied() {
             // The standalone port refuses SHUTDOWN. In RESP3, a subscriber may ask for its ID and begin a transaction.
             if setting.port != Port::Cluster && line.contains("SHUTDOWN") {
                 continue;
@@ -146,6 +72,9 @@ pub(crate) fn compare() {
                 answers[hello.len()..].to_owned()
             });
             assert_eq!(ours, theirs, "{setting:?}, Redis on the right: {line}");
+            if setting.protocol == Protocol::Resp2 {
+                assert_eq!(recorded, theirs.replace("\r\n", " ").trim(), "Redis on the right: {line}");
+            }
         }
     }
 }

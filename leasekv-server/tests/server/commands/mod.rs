@@ -9,6 +9,7 @@ mod functions;
 mod monitor;
 mod notifications;
 mod pubsub;
+mod recorded_replies;
 mod scripts;
 mod size_limits;
 mod stream_polling;
