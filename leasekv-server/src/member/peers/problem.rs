@@ -68,9 +68,7 @@ pub fn refusal_message(from: Id, refusal: Refusal) -> String {
             format!("member {from} runs with an older copy of its directory; see its log for the remedy")
         }
         Refusal::Removed => format!("member {from} was removed from the cluster"),
-        Refusal::Stranger => format!(
-            "member {from} belongs to another cluster with the same member IDs, or runs a release that cannot read this cluster's log"
-        ),
+        Refusal::Stranger => format!("member {from} belongs to another cluster with the same member IDs"),
         Refusal::Emptied => format!(
             "member {from} runs with an empty directory, and had another one before; see its log for the remedy"
         ),

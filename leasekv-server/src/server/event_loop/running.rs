@@ -143,7 +143,7 @@ fn start(
     // Refuse to start with a certificate that the other members would certainly reject.
     let check =
         |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::transient);
-    let mut node = Node::start_with(&settings, safeguards, check, move || {
+    let mut node = Node::start(&settings, safeguards, check, move || {
         if let Err(error) = disk_waker.wake() {
             warn!("cannot wake the event loop: {error}");
         }

@@ -134,7 +134,7 @@ impl Node {
     /// # Errors
     ///
     /// If the directory cannot be used.
-    pub(crate) fn start_with(
+    pub(crate) fn start(
         settings: &Settings,
         Safeguards { retention, refuses_flush, has_quorum_reads, .. }: Safeguards,
         check: impl FnOnce(&Node) -> Result<(), Fatal>,
