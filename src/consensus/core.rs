@@ -18,7 +18,7 @@ use super::entry::{Command, Entry, Payload};
 use super::log::Log;
 use super::members::{MAX_MEMBERS, Members};
 use super::message::{Body, Message, VoteResponse};
-use super::mistakes::{Mistake, RoundMistake};
+use super::mistakes::Mistake;
 use super::options::{Options, Storage};
 use super::snapshot::{IncomingSnapshot, Snapshot};
 use super::time::Time;
@@ -53,7 +53,6 @@ pub(super) struct Core<C> {
     pub members: Members,
     initial_members: Members,
     pub options: Options,
-    pub round_mistake: Option<RoundMistake>,
     rng: Xoshiro256PlusPlus,
     /// The current time, which is the latest one that was passed to `set_clock`.
     pub now: Time,
@@ -123,7 +122,6 @@ impl<C: Command> Core<C> {
             initial_members: members.clone(),
             members,
             options,
-            round_mistake: None,
             rng,
             now,
             input_read_at: None,

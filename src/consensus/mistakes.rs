@@ -59,12 +59,6 @@ pub enum Mistake {
     /// Injected bug: a shorter lease duration takes effect only when its log entry is committed, instead of when it is
     /// appended.
     ShorterLeaseTooLate,
-}
-
-/// A deliberate bug in the rounds that confirm reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum RoundMistake {
     /// Injected bug: the leader counts any answer that arrives after the read, even one to an older append.
     OlderAnswerCounts,
     /// Injected bug: the leader counts a keep-alive, whose time is later than any read.

@@ -23,7 +23,6 @@
 //! A round gives no lease and extends none. A new leader waits only for leases that rest on entries (`lease.rs`).
 
 use super::entry::Command;
-use super::mistakes::RoundMistake;
 use super::node::Consensus;
 use super::role::Role;
 use super::time::Time;
@@ -45,12 +44,6 @@ impl<C: Command> Consensus<C> {
         self.replicator().is_some_and(|replicator| {
             core.is_of_this_term(core.log.commit_index()) && arrived_at < replicator.echoed_by_quorum(core)
         })
-    }
-
-    /// Switches a deliberate bug on. It takes effect only with the `mistakes` feature.
-    #[doc(hidden)]
-    pub fn make_round_mistake(&mut self, mistake: Option<RoundMistake>) {
-        self.core.round_mistake = mistake.filter(|_| cfg!(feature = "mistakes"));
     }
 }
 

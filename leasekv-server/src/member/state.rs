@@ -180,11 +180,6 @@ impl Member {
         self.core.has_quorum_reads
     }
 
-    #[cfg(test)]
-    pub(crate) fn make_round_mistake(&mut self, mistake: Option<leasekv::consensus::mistakes::RoundMistake>) {
-        self.core.consensus.make_round_mistake(mistake);
-    }
-
     /// Allows the log format to be upgraded to version `latest`. All members must be able to read that version.
     pub fn allow_version(&mut self, latest: u32) {
         self.format.allow(LogVersion::new(latest));

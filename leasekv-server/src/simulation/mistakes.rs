@@ -1,6 +1,6 @@
 //! Tests the simulation itself: it must find deliberate bugs from random seeds.
 
-use leasekv::consensus::mistakes::{Mistake, RoundMistake};
+use leasekv::consensus::mistakes::Mistake;
 
 use super::seeds::{Kind, plan};
 use super::world::Plan;
@@ -53,11 +53,8 @@ fn mistakes_in_changes_are_found() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn mistakes_in_rounds_are_found() {
-    for mistake in [RoundMistake::OlderAnswerCounts, RoundMistake::KeepAliveCounts] {
-        let plant = |plan| Plan { round_mistake: Some(mistake), ..plan };
-        let fits = |plan: &Plan| plan.is_short && plan.ticks_us.contains(&1_000);
-        assert!(is_found(&format!("{mistake:?}"), fits, plant), "{mistake:?} is not found");
-    }
+    let mistakes = [Mistake::OlderAnswerCounts, Mistake::KeepAliveCounts];
+    assert_eq!(missed(&mistakes, |plan| plan.is_short && plan.ticks_us.contains(&1_000)), []);
 }
 
 fn assert_found_in_forwarding(mistake: forwarding::Mistake) {

@@ -121,7 +121,6 @@ impl Cluster {
             let mut node = node.expect("it has left that directory itself");
             let record = node.record_start();
             node.member.set_quorum_reads(self.plan.has_quorum_reads);
-            node.member.make_round_mistake(self.plan.round_mistake);
             Process {
                 started: machine.host.clock.read(now),
                 busy_until: now + Duration::from_millis(1) / 20,

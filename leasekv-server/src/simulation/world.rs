@@ -19,14 +19,13 @@ use super::machine::Machine;
 use super::operators::{OPERATORS, Operators, outlives_removal};
 use crate::member::forwarding;
 use crate::server::process::links::REFUSED_BACKOFF;
-use leasekv::consensus::mistakes::{Mistake, RoundMistake};
+use leasekv::consensus::mistakes::Mistake;
 
 /// The settings of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) members: usize,
     pub(crate) mistake: Option<Mistake>,
-    pub(crate) round_mistake: Option<RoundMistake>,
     pub(crate) forwarding_mistake: Option<forwarding::Mistake>,
     /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
     pub(crate) lease: Option<Duration>,
@@ -76,7 +75,6 @@ impl Default for Plan {
         Plan {
             members: 3,
             mistake: None,
-            round_mistake: None,
             forwarding_mistake: None,
             lease: None,
             has_quorum_reads: false,

@@ -30,7 +30,6 @@ impl<C: Command> Core<C> {
             log,
             leader,
             // Settings, like the options.
-            round_mistake: _,
             has_reliable_links: _,
             leader_commit,
             // The model checker's replicas have no reliable links.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasekv::consensus::image::StorageImage;
-use leasekv::consensus::mistakes::{Mistake, RoundMistake};
+use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{
     self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term, Time,
 };
@@ -290,7 +290,6 @@ struct Search {
     scene: Scene,
     budget: Budget,
     mistake: Option<Mistake>,
-    round_mistake: Option<RoundMistake>,
 }
 
 impl Model for Search {
@@ -307,8 +306,7 @@ impl Model for Search {
             _ => first(options.timing.lease).with_change(&join).expect("an unused ID"),
         };
         let start = |id| {
-            let mut consensus = Consensus::with_members(initial_members(id), options.clone(), id.0.into(), Time::ZERO);
-            consensus.make_round_mistake(self.round_mistake);
+            let consensus = Consensus::with_members(initial_members(id), options.clone(), id.0.into(), Time::ZERO);
             Arc::new(Replica { consensus, disk: StorageImage::default() })
         };
         let mut cluster = Cluster {
@@ -412,7 +410,7 @@ impl Search {
 
 /// Fails if a guarantee is violated. Returns the number of different states.
 fn check(scene: Scene, budget: Budget) -> usize {
-    let search = Search { scene, budget, mistake: None, round_mistake: None };
+    let search = Search { scene, budget, mistake: None };
     let checker = search.run();
     checker.assert_properties();
     checker.unique_state_count()
@@ -454,7 +452,7 @@ fn mistakes_about_configurations_are_found() {
         (Mistake::LongerLeaseTooEarly, Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS, LEASE_SAFE),
         (Mistake::ShorterLeaseTooLate, Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS, LEASE_SAFE),
     ] {
-        let search = Search { scene, budget, mistake: Some(mistake), round_mistake: None };
+        let search = Search { scene, budget, mistake: Some(mistake) };
         println!("  {:?}", search.run().assert_any_discovery(promise).into_actions());
     }
 }

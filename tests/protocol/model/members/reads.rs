@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use leasekv::consensus::mistakes::RoundMistake;
+use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{Body, Consensus, Envelope, Term, Time};
 use leasekv::id::Id;
 use stateright::Checker;
@@ -156,8 +156,8 @@ fn rounds_are_safe_while_members_change() {
 
 #[test]
 fn mistakes_about_rounds_are_found() {
-    for mistake in [RoundMistake::OlderAnswerCounts, RoundMistake::KeepAliveCounts] {
-        let search = Search { scene: Scene::Fixed, budget: LATE, mistake: None, round_mistake: Some(mistake) };
+    for mistake in [Mistake::OlderAnswerCounts, Mistake::KeepAliveCounts] {
+        let search = Search { scene: Scene::Fixed, budget: LATE, mistake: Some(mistake) };
         println!("  {:?}", search.run().assert_any_discovery(READ_IS_FRESH).into_actions());
     }
 }
