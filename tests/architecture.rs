@@ -125,6 +125,26 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
+/// Outside the replay, the server may ask only whether the log has a version that is served, and has a command.
+#[test]
+fn only_the_replay_asks_for_old_log_versions() {
+    const REPLAY: [&str; 4] = ["redis", "simulation", "member/log/format.rs", "member/log/log_time.rs"];
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src");
+    let versions = non_test_code(&source.join("redis/version.rs"));
+    let features = versions.split("fn has_").skip(1).map(first_word).filter(|name| *name != "all_commands");
+    let calls = Vec::from_iter(features.flat_map(|name| [format!("version().has_{name}("), format!("::has_{name}")]));
+    let numbers = versions.split(" const ").skip(1).map(first_word);
+    let numbers = numbers.filter(|name| !["fn", "OLDEST_SERVED", "LATEST"].contains(name));
+    let names = Vec::from_iter(numbers.map(|name| format!("LogVersion::{name}")).chain(calls));
+    assert!(names.len() > 20, "{names:?}");
+    let mut files = Vec::new();
+    collect_files(&source, &mut files);
+    for file in files.iter().filter(|file| !REPLAY.iter().any(|part| file.starts_with(source.join(part)))) {
+        let code = non_test_code(file);
+        assert_eq!(names.iter().find(|name| code.contains(*name)), None, "{}", file.display());
+    }
+}
+
 const LOG_MACROS: [&str; 5] = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
 
 /// The replica warns of a module in `RUST_LOG` that is not in this list.

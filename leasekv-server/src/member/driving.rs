@@ -31,9 +31,8 @@ impl Member {
         }
         // Find a lower bound for when the message was sent. A follower sends the leader probes, which the leader
         // echoes. The leader's messages arrive in order, so it sent `message` after the last echo that has arrived, and
-        // hence after this member sent the echoed probe. The log version also decides which features the cluster uses.
-        // Under a version without forwarding, no probes are sent, so assume that the message had no delay.
-        let echoed = if forwarding::has_probes(&self.core) {
+        // hence after this member sent the echoed probe.
+        let echoed = if forwarding::has_probes() {
             self.forwarding.health.echoed_probe_sent_at(message.term)
         } else {
             Some(now)

@@ -31,7 +31,7 @@ use crate::redis::keyspace::returns::is_plain_pop;
 use crate::redis::keyspace::waiting::empty_poll;
 use crate::redis::op::Op;
 use crate::redis::rights::Requester;
-use crate::redis::{Error, unpack};
+use crate::redis::{Error, LogVersion, unpack};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -81,11 +81,6 @@ impl Member {
         wants_reply: bool,
         args: &[&[u8]],
     ) {
-        let is_restricted = requester.as_ref().is_some_and(|it| it.rights.is_some());
-        assert!(
-            !is_restricted || self.core.version().has_rights(),
-            "an earlier release could lead, and ignore the rights"
-        );
         let mut request = Submitted::new(request, interest, requester);
         if self.turns_dropping_scripts > 0
             && self.clients.is_half_closed(request.connection)
@@ -100,8 +95,7 @@ impl Member {
             self.update_leadership();
         }
         if may_wait(request.spec, args) {
-            if is_plain_pop(request.spec) && wants_reply && request.has_client() && self.core.version().has_forwarding()
-            {
+            if is_plain_pop(request.spec) && wants_reply && request.has_client() {
                 request.is_returnable = true;
                 self.clients.returns.attend(request.connection);
             }
@@ -115,8 +109,8 @@ impl Member {
     /// checks](Submitted::only_checks) its arguments and keys. After such a check, the pop queues behind older pops,
     /// and runs as a write when it is woken. The check keeps a pop that finds no data out of the log.
     fn admit_pop(&mut self, request: &mut Submitted, args: &[&[u8]]) {
-        let (keyspace, version) = (self.core.keyspace(), self.core.version());
-        let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
+        let keyspace = self.core.keyspace();
+        let Some(wait) = keyspace.blocking_pop(request.spec, args) else {
             return;
         };
         let skip_check = if self.has_slow_link(wait.timeout) {
@@ -133,11 +127,11 @@ impl Member {
         if self.clients.blocked.admit(request, args, wait, skip_check, keyspace) == Admission::Run {
             return;
         }
-        let (path, _) = self.clients.path(request, version);
+        let (path, _) = self.clients.path(request);
         (request.only_checks, request.is_readonly) = (true, false);
         // An `XREADGROUP` must create its consumer even if it only checks, so submit a write that does just that. The
         // write has a placeholder connection, because no client waits for its reply.
-        if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
+        if let Some(poll) = empty_poll(request.spec, args) {
             let connection = if path == RequestPath::Forwarded { NOBODY } else { NOBODY_DIRECT };
             let Submitted { protocol, spec, arrived_at, .. } = *request;
             self.submit(Request { connection, protocol, is_readonly: false, spec, arrived_at }, &poll);
@@ -201,11 +195,13 @@ impl Member {
             return Route::Pause;
         }
         let core = &self.core;
-        let (path, is_next_read) = self.clients.path(request, core.version());
+        let (path, is_next_read) = self.clients.path(request);
         // `is_next_read` means that the request is a read, and no earlier request of its connection waits. `SCRIPT`
         // needs a log entry even then, because the log carries changes of the script cache to the other members.
-        let is_logged = request.spec.op == Op::Script && core.has_trials();
-        let as_leader = if !is_next_read || is_logged || request.follows_consumer_creation() {
+        let is_logged = request.spec.op == Op::Script;
+        // A leader holds a lease before it has applied its switch.
+        let awaits_switch = !core.has_served_version() || matches!(core.leadership, Leadership::Switching(_));
+        let as_leader = if !is_next_read || is_logged || awaits_switch || request.follows_consumer_creation() {
             Route::JoinEntry { needs_later_time: false }
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
             // A new read also waits until this turn has applied the committed entries. If the turn cannot apply them
@@ -230,12 +226,13 @@ impl Member {
                 if self.is_readable(core.now()) { Route::ReadStale } else { Route::RefuseStale }
             }
             Leadership::Following(leader) => Route::Redirect(leader),
-            Leadership::Doubting(_) | Leadership::Leaderless => Route::Hold,
+            Leadership::Doubting(_) | Leadership::Switching(_) | Leadership::Leaderless => Route::Hold,
         }
     }
 
     /// Runs a read on this member's data, or pauses the read if too many replies are unsent.
     fn read(&mut self, request: &Submitted, args: &[&[u8]]) {
+        assert!(self.core.has_served_version(), "no request is served in an old log version");
         if self.clients.must_pause(request, args) {
             return self.clients.paused.push(request.clone(), args);
         }
@@ -304,7 +301,7 @@ impl Member {
     pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("this process packed the request");
-            if request.is_write() && self.clients.path(&request, self.core.version()).0 == RequestPath::Forwarded {
+            if request.is_write() && self.clients.path(&request).0 == RequestPath::Forwarded {
                 self.forwarding.origin.note_popping(self.core.keyspace().key_ids(request.spec, &args));
             }
             self.serve(Submitted { arrived_at: self.core.now(), ..request }, &args);
@@ -315,11 +312,13 @@ impl Member {
     /// again, except those that are already in the log.
     pub(super) fn update_leadership(&mut self) {
         let (consensus, term) = (self.consensus(), self.term());
+        let is_doubting = consensus.doubts_quorum() || self.succession.is_resigning();
+        let needed_version = self.core.log_time.version().max(LogVersion::OLDEST_SERVED);
         let leadership = match consensus.leader() {
             None => Leadership::Leaderless,
             Some(leader) if !consensus.is_leader() => Leadership::Following(leader),
-            Some(_) if self.succession.is_stopping_alone(&self.core) => Leadership::Leading(term),
-            Some(_) if consensus.doubts_quorum() || self.succession.is_resigning() => Leadership::Doubting(term),
+            Some(_) if is_doubting && !self.succession.is_stopping_alone(&self.core) => Leadership::Doubting(term),
+            Some(_) if self.core.version() < needed_version => Leadership::Switching(term),
             Some(_) => Leadership::Leading(term),
         };
         let before = std::mem::replace(&mut self.core.leadership, leadership);
@@ -331,7 +330,7 @@ impl Member {
         if !again.is_empty() {
             debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());
         }
-        let blocked = self.clients.take_blocked_direct(self.core.version());
+        let blocked = self.clients.take_blocked_direct();
         self.wake(blocked);
         for (request, args) in again {
             let (args, _) = unpack(&args).expect("this process packed the request");

@@ -26,8 +26,8 @@ impl Member {
     /// The change is still in progress, or was refused. The error says why.
     pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, GoalError> {
         self.update_leadership();
-        let Member { core, format, configurator, succession, proposer, .. } = self;
-        configurator.pursue(goal, peers, core, format, succession, proposer)
+        let Member { core, configurator, succession, proposer, .. } = self;
+        configurator.pursue(goal, peers, core, succession, proposer)
     }
 
     /// Corrects the address of a learner that the leader cannot reach. Returns `Ok` once the address is stored.

@@ -91,6 +91,9 @@ impl Member {
             self.apply_committed(clock);
         }
         let has_applied = self.core.applied() != before;
+        if matches!(self.core.leadership, Leadership::Switching(_)) {
+            self.update_leadership();
+        }
         if has_applied && self.awaits_trial() {
             // Free the last outcome now, so that it is not in memory at the same time as the next trial's.
             self.core.compact();
@@ -152,9 +155,9 @@ impl Member {
         // Check again who leads: while sending Raft's messages, a leader may have begun to suspect that it has lost its
         // quorum.
         self.update_leadership();
-        let Member { core, clients, requests, forwarding, freshness, format, .. } = self;
+        let Member { core, clients, requests, forwarding, freshness, .. } = self;
         freshness.update(&core.consensus, core.is_behind());
-        forwarding.end_turn(core, clients, requests, freshness, format);
+        forwarding.end_turn(core, clients, requests, freshness);
         clients.end_turn();
         self.turns_dropping_scripts = match core.keyspace_mut().take_has_reached_time_limit() {
             true => TURNS_DROPPING_SCRIPTS,
@@ -199,7 +202,7 @@ impl Member {
         // outcome. So those pops are blocked again. Route the direct ones again, because their clients must be
         // redirected to the new leader.
         if has_undone_pops {
-            let direct = self.clients.take_blocked_direct(self.core.version());
+            let direct = self.clients.take_blocked_direct();
             self.wake(direct);
         }
     }
@@ -291,10 +294,7 @@ impl Member {
             may_run_trial: self.clients.replies.bytes() < core.options.max_gathered_bytes,
             // Run blocked pops in a trial only while connected to a majority. Otherwise the entry may commit long after
             // the client has gone, and the popped element would be missing until then.
-            may_run_pops: core.version().has_trials()
-                && self.clients.blocked.has_pops()
-                && self.forwarding.is_linked
-                && !self.defers_pops(),
+            may_run_pops: self.clients.blocked.has_pops() && self.forwarding.is_linked && !self.defers_pops(),
             next_entry_at,
             // `next_entry_at` is `None` if commits are fast. A trial then waits until the earlier entries are applied,
             // which costs less than redoing them.

@@ -243,21 +243,11 @@ impl Member {
         address.map_or(Error::CLUSTER_DOWN, |address| Error::moved(slot.unwrap_or(0), address))
     }
 
-    /// Checks a request against the limits for memory and disk space. If this returns an error, the request must not be
-    /// passed to [`submit`](Self::submit).
-    ///
-    /// Reads always pass. So do writes that delete or expire keys, because they free space. If the log version [has
-    /// trials](Self::has_trials), the leader's trial decides nearly all cases, and this check only refuses writes when
-    /// the disks are known to be full. In older versions, only the leader checks the limits.
+    /// Returns an error if the request may add data, and the disks are known to be full. It must then not be passed to
+    /// [`submit`](Self::submit). The leader's trial decides all other cases.
     pub(crate) fn refusal_at(&self, port: Port, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        let is_leader = self.core.leadership.term().is_some();
-        match self.has_trials() {
-            true if is_leader || port == Port::Standalone => self.space.refusal(spec, args),
-            false if is_leader => {
-                self.space.refusal_without_trials(spec, args, self.max_memory, &self.core, &self.requests)
-            }
-            _ => None,
-        }
+        let is_redirected = port == Port::Listen && self.core.leadership.term().is_none();
+        if is_redirected { None } else { self.space.refusal(spec, args) }
     }
 
     #[cfg(test)]
@@ -319,7 +309,7 @@ impl Member {
 
     /// Whether this member's keys are recent enough for `READONLY` connections.
     pub(crate) fn is_readable(&self, now: Time) -> bool {
-        self.freshness.is_readable(self.consensus(), now)
+        self.has_served_version() && self.freshness.is_readable(self.consensus(), now)
     }
 
     /// Returns the leader's ID if this voter is degraded: its link to the leader is too poor to serve clients, while
@@ -363,23 +353,18 @@ impl Member {
         self.core.log_time.report(now, &self.core.consensus, self.core.applied(), self.keyspace().clock())
     }
 
-    /// Whether the log has a version in which the leader can run requests in a trial before it logs them.
-    pub fn has_trials(&self) -> bool {
-        self.core.has_trials()
-    }
-
     /// The format version of the log's entries, as of the last applied entry. It never decreases. For the differences
     /// between the versions, see `redis/version.rs`.
     pub fn version(&self) -> u32 {
         self.core.version().number()
     }
 
-    /// Whether this member leads, and has proposed a switch to a later version that it has not applied yet.
-    pub(crate) fn is_switching(&self) -> bool {
-        self.core.is_leading() && self.core.version() < self.core.log_time.version()
+    /// Whether the applied entries have switched the log to a version in which requests are served.
+    pub(crate) fn has_served_version(&self) -> bool {
+        self.core.has_served_version()
     }
 
-    /// The highest format version in this member's log. The switch to it may not be committed yet.
+    /// The highest format version in this member's log, and at least the oldest that is served. The switch to it may not be committed yet.
     pub(crate) fn stored_log_version(&self) -> LogVersion {
         self.format.stored(&self.core)
     }
@@ -388,11 +373,6 @@ impl Member {
     /// never decreases.
     pub fn disk_format(&self) -> u32 {
         self.stored_log_version().disk_format()
-    }
-
-    /// Whether this member's log has been upgraded beyond format version 1. The upgrade cannot be undone.
-    pub fn has_upgraded_format(&self) -> bool {
-        self.stored_log_version() > LogVersion::FIRST
     }
 
     /// The address of a member, as "host:port"; `None` if it is unknown.

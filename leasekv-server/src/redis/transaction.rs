@@ -11,7 +11,6 @@ use super::database::split_prefix;
 use super::packed::{Args, unpack, unpack_next, unpack_with};
 use super::table::{Spec, find};
 
-pub(crate) use super::specs::EMPTY_FUNCTION_FLUSH;
 pub use super::specs::{CATCH_UP, EXEC_READS, EXEC_WRITES, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.

@@ -11,7 +11,8 @@
 //! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
 //! | 8 | nothing in the log; every leader checks the rights that come with a script |
 //!
-//! A cluster switches to a later version by a log entry, and never goes back. Each entry keeps the meaning that it had
+//! Every log begins at version 1, and the first leader switches it before any request. A cluster switches to a later
+//! version by a log entry, and never goes back. Each entry keeps the meaning that it had
 //! in its version, mistakes included, because a script may have stored what it saw. The table of commands has the first
 //! version of each command. The legacy interpreter of scripts is not edited, so it compares the numbers itself.
 
@@ -24,14 +25,14 @@ pub(crate) struct LogVersion(u32);
 impl LogVersion {
     pub(crate) const FIRST: LogVersion = LogVersion(1);
     const OWN_CLOCK: LogVersion = LogVersion(2);
-    pub(crate) const MEMBERSHIP: LogVersion = LogVersion(3);
     pub(crate) const TYPES: LogVersion = LogVersion(3);
     pub(crate) const SCRIPT_FIXES: LogVersion = LogVersion(4);
     pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
     pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
-    const RIGHTS: LogVersion = LogVersion(8);
+    /// The oldest version in which requests are served. Entries of earlier versions are only replayed.
+    pub(crate) const OLDEST_SERVED: LogVersion = LogVersion(8);
     pub(crate) const LATEST: LogVersion = LogVersion(8);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
@@ -67,11 +68,6 @@ impl LogVersion {
         self >= Self::OWN_CLOCK
     }
 
-    /// Whether the log holds the cluster's configuration, so that members can change.
-    pub(crate) fn has_membership(self) -> bool {
-        self >= Self::MEMBERSHIP
-    }
-
     /// Whether the limit of memory counts collections as packed. Before, a member may run a release that does not pack them.
     pub(crate) fn has_second_count(self) -> bool {
         self >= Self::SECOND_COUNT
@@ -103,23 +99,8 @@ impl LogVersion {
         self >= Self::OUTCOMES
     }
 
-    /// Whether the log can hold [marks](super::marks), so that any member can pass requests to the leader.
-    pub(crate) fn has_forwarding(self) -> bool {
-        self >= Self::OUTCOMES
-    }
-
-    /// Whether the log can hold checkpoints, at which the members' data is compared.
-    pub(crate) fn has_checkpoints(self) -> bool {
-        self >= Self::OUTCOMES
-    }
-
     /// Whether the log and snapshots can hold a random ID of the cluster.
     pub(crate) fn has_cluster_id(self) -> bool {
-        self >= Self::OUTCOMES
-    }
-
-    /// Whether a cluster has several databases. Before, only a store that was created as a single server has.
-    pub(crate) fn has_databases(self) -> bool {
         self >= Self::OUTCOMES
     }
 
@@ -136,11 +117,6 @@ impl LogVersion {
     /// Whether `WATCH` removes the overdue fields of its keys, so that their late removal aborts no transaction.
     pub(crate) fn has_cleaning_watches(self) -> bool {
         self >= Self::KEYS_BEFORE_FIELDS
-    }
-
-    /// Whether every member that can lead checks the rights of a restricted user's script.
-    pub(crate) fn has_rights(self) -> bool {
-        self >= Self::RIGHTS
     }
 
     /// Whether the version has all commands and options that this program knows.

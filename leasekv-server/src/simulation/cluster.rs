@@ -19,7 +19,6 @@ use super::service::Disturbance;
 use super::system::network::{CLIENT_HOST, LARGE_BUFFER_BYTES, address};
 use super::system::{self, System, with_network};
 use super::timekeeping::Expiry;
-use super::update::Update;
 use super::world::Plan;
 use crate::member::{Batch, Member, Options};
 use crate::server::config::options::GivenOptions;
@@ -58,7 +57,6 @@ pub(crate) struct Cluster {
     /// The number of founding members.
     pub(crate) initial_members: usize,
     pub(crate) expiry: Expiry,
-    pub(crate) update: Update,
     pub(crate) options: Options,
     /// The work between two readings of a server's stopwatch.
     pub(crate) tick: Duration,
@@ -83,6 +81,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// Whether a member runs, and has applied the switch that begins every log.
+    pub(crate) fn has_switched(&self, index: usize) -> bool {
+        self.machines[index].member().is_some_and(Member::has_served_version)
+    }
+
     pub(crate) fn new(plan: &Plan, has_large: bool, mut rng: Xoshiro256PlusPlus) -> Cluster {
         let (mut options, limits) = pick_limits(plan, has_large, &mut rng);
         options.consensus.mistake = plan.mistake;
@@ -108,7 +111,6 @@ impl Cluster {
             connections: Connections::default(),
             initial_members: plan.members,
             expiry: Expiry::default(),
-            update: Update::pick(plan, &mut rng),
             options,
             tick,
             limits,
@@ -405,11 +407,6 @@ impl Cluster {
             let mut requests = entries.filter_map(|entry| entry.command()).flat_map(Batch::requests);
             requests.any(|args| args.contains(&word.as_bytes()))
         })
-    }
-
-    /// The log version of a member; 0 if it does not run.
-    pub(crate) fn version(&self, index: usize) -> u32 {
-        self.machines[index].member().map_or(0, Member::version)
     }
 
     /// Whether a member's data is recent enough to serve reads on `READONLY` connections.

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::member::Member;
 use crate::member::batch::Record;
-use crate::redis::database::split_prefix;
-use crate::redis::find_write;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::redis::LogVersion;
 use leasekv::consensus::{Index, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,10 +16,6 @@ pub(crate) enum Case {
     RepeatedToken,
     Evalsha,
     Fcall,
-    /// An entry of an older log version has a script's text.
-    ScriptInLog,
-    /// The log has gone from version 5 to a later one.
-    SwitchFromVersion5,
     OutcomeOfSeveralParts,
     /// A later term has discarded the committed parts of an outcome.
     DiscardedOutcome,
@@ -83,8 +77,6 @@ pub(crate) enum Case {
     PacedEntries,
     /// A restricted user's script was refused a key, in a later term than it was sent in.
     DeniedAcrossFailover,
-    /// Such a script was refused as a whole, because the log's version was too old.
-    ScriptBeforeRights,
     /// A member was rejected with an older copy of its directory, and has got the latest one back.
     RejectedCopy,
     /// A member has got such a copy for the rest of the run.
@@ -149,13 +141,9 @@ impl LogReader {
                 }
                 continue;
             };
-            if self.version == OUTCOME_VERSION && batch.version() > Some(OUTCOME_VERSION) {
-                coverage.count(Case::SwitchFromVersion5);
-            }
             self.version = batch.version().unwrap_or(self.version);
-            let is_newer = |name| find_write(name).is_some_and(|spec| spec.version > self.version.max(OUTCOME_VERSION));
-            if batch.requests().any(|args| is_newer(split_prefix(&args).1[0])) {
-                return Err(format!("entry {} has a command of a later version", self.last));
+            if !batch.writes().is_empty() && self.version < LogVersion::OLDEST_SERVED.number() {
+                return Err(format!("entry {} has a request in log version {}", self.last, self.version));
             }
             let record = batch.part().map(|(record, _)| record);
             match record {
@@ -169,10 +157,7 @@ impl LogReader {
             self.unfinished = matches!(record, Some(Record::Part(_))).then_some(entry.term);
             let has_script = |args: &[&[u8]]| args.iter().take(3).any(|it| it == b"EVAL");
             if batch.requests().any(|args| has_script(&args)) {
-                if self.version >= OUTCOME_VERSION {
-                    return Err(format!("entry {} has a script", self.last));
-                }
-                coverage.count(Case::ScriptInLog);
+                return Err(format!("entry {} has a script", self.last));
             }
         }
         Ok(())

@@ -27,7 +27,6 @@ use super::system::{enter, with_network};
 use crate::budget;
 use crate::member::peers::handshake::TimeReport;
 use crate::member::{self, Member};
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::server::process::stream::Stream;
 use crate::server::session::connections::{Connection, Remote};
 use crate::server::session::{Shared, serving};
@@ -119,7 +118,7 @@ fn owes_expiry(member: &Member, now: Time) -> bool {
     let is_idle = consensus.is_leader()
         && !consensus.doubts_quorum()
         && !member.is_handing_over()
-        && member.version() >= OUTCOME_VERSION
+        && member.has_served_version()
         && member.stats().applied == consensus.log().last_index();
     let Some(end_ms) = keyspace.next_expiry_ms().filter(|_| is_idle) else {
         return false;

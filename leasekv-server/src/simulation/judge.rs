@@ -126,11 +126,9 @@ fn check_members_agree(world: &World) -> Result<(), String> {
 }
 
 /// Whether a request without a reply may have been refused for lack of a leader, after which later ones may run. A client
-/// sees each refusal only if the server has closed the connection in good order. The standalone port refuses only before
-/// log version 5.
+/// sees each refusal only if the server has closed the connection in good order. The standalone port refuses none.
 fn may_have_missed_refusal(connection: &Connection) -> bool {
-    (connection.port == Port::Listen || connection.is_early)
-        && matches!(connection.cause, None | Some(Cause::ClientLeft | Cause::End))
+    connection.port == Port::Listen && matches!(connection.cause, None | Some(Cause::ClientLeft | Cause::End))
 }
 
 /// Checks the lists that the clients have pushed to:

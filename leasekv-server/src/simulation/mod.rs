@@ -14,7 +14,6 @@
 //! | `system` | the simulated operating system |
 //! | `world`, `cluster`, `event` | a run, its servers, and its queue of events |
 //! | `limits` | the small limits of a run |
-//! | `update` | the log version with which a run begins |
 //! | `machine`, `process` | a machine with its disk and clocks, and the server on it |
 //! | `clients`, `operators` | those who use the cluster; the clients check their replies |
 //! | `faults`, `link_faults` | what goes wrong |
@@ -51,7 +50,6 @@ mod service;
 mod short_runs;
 pub(crate) mod system;
 mod timekeeping;
-mod update;
 mod world;
 
 use std::env;

@@ -17,6 +17,7 @@ use super::system::delays::Wait;
 use super::system::network::address;
 use super::system::{self, Directory, Events, Signals, Tick, Waker, enter, with_network};
 use crate::redis::Keyspace;
+use crate::redis::LogVersion;
 use crate::server::config::settings::Settings;
 use crate::server::event_loop::{Ending, Phase, Ports, SIGNALS, Server};
 use crate::server::process::clock::Clock;
@@ -111,13 +112,13 @@ impl Cluster {
         let founders = if index < self.initial_members { self.initial_members } else { 0 };
         let initial_members = (0..founders).map(|it| (id(it), address(it, LISTEN_PORT).to_string())).collect();
         let identity = Identity { id: id(index), cluster: 1, seed: KEYSPACE_SEED, initial_members };
-        let version = self.update.version_at(now);
         let (mut settings, options) = (self.settings(index), self.options.clone());
         let machine = &mut self.machines[index];
         let (process, _) = enter(machine.host, || {
             let (clock, directory) = (Clock::start(), Directory::new(metadata));
             let ports = Ports::bind(&mut settings).expect("the ports are free");
-            let node = Node::new(&settings, clock, identity, directory, recovered, options, version);
+            let node =
+                Node::new(&settings, clock, identity, directory, recovered, options, LogVersion::LATEST.number());
             let mut node = node.expect("it has left that directory itself");
             let record = node.record_start();
             node.member.set_quorum_reads(self.plan.has_quorum_reads);

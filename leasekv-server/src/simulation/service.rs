@@ -22,7 +22,6 @@ use super::operators::outlives_removal;
 use super::system::network::address;
 use super::system::with_network;
 use crate::member::forwarding::Availability;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::{Index, Members};
 
@@ -65,8 +64,7 @@ pub(crate) enum Cause {
     CutOff,
     /// The clients' buffers exceed `--max-buffers`, and this client has sent much, or subscribes and leaves its share unread.
     Buffers,
-    /// At the standalone port, as are the following: the connection began before the switch to log version 5.
-    OldVersion,
+    /// At the standalone port, as are the following: the member has installed a snapshot.
     Snapshot,
     /// There was no leader, or no commit, for too long.
     Outage,
@@ -180,9 +178,7 @@ impl Cluster {
     /// happened since.
     pub(crate) fn was_stopped_cleanly(&self, connection: &Connection) -> bool {
         let is_its_process = |(index, life, _)| (index, life) == (connection.member, connection.life);
-        connection.cause == Some(Cause::Stop)
-            && !connection.is_early
-            && self.disturbance.clean_stop.is_some_and(is_its_process)
+        connection.cause == Some(Cause::Stop) && self.disturbance.clean_stop.is_some_and(is_its_process)
     }
 
     /// Whether a member has owed service all the time since `since`.
@@ -320,10 +316,7 @@ impl Cluster {
             true => consensus.members().is_quorum(|id| id == leader || node.peers.is_linked(id)),
             false => node.peers.is_linked(leader),
         });
-        if is_linked
-            && node.peers.reaches_majority()
-            && member.is_fresh(consensus.now())
-            && member.version() >= OUTCOME_VERSION
+        if is_linked && node.peers.reaches_majority() && member.is_fresh(consensus.now()) && member.has_served_version()
         {
             duty.led_at = now;
         }
@@ -389,7 +382,6 @@ impl Cluster {
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
             (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| self.may_exceed(connection, limit))),
             (Cause::Stop, process.is_stopping()),
-            (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),
             (Cause::CutOff, (connection.has_tracked || connection.owner == Owner::Tracker) && !is_undisturbed),
             (Cause::ClientLeft, connection.has_left),

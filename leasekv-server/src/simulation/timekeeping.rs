@@ -19,7 +19,6 @@ use super::event::Event;
 use super::machine::{DRIFT_PPB, Machine};
 use super::process::Process;
 use crate::member::Member;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use leasekv::consensus::{Index, LogId, RoleName, Term};
 use leasekv::machine::clock::TRUE_RATE_PPB;
 
@@ -192,7 +191,8 @@ impl Cluster {
             self.note_election(index);
         }
         let member = self.member(index);
-        let (role, last, version) = (member.consensus().role(), member.consensus().log().last(), member.version());
+        let (role, last, has_switched) =
+            (member.consensus().role(), member.consensus().log().last(), member.has_served_version());
         let applied = last_stamped(member, member.stats().applied);
         let Machine { timekeeping, life, .. } = &mut self.machines[index];
         if timekeeping.usual_rate_ppb.is_none() && applied > Some(timekeeping.misleading) {
@@ -212,7 +212,7 @@ impl Cluster {
             if let Some((_, (_, created))) = applied.and_then(|it| self.expiry.created.range(..=it).next_back()) {
                 self.expiry.committed.entry(*created).or_insert(self.now);
             }
-            if version >= OUTCOME_VERSION {
+            if has_switched {
                 self.expiry.trusted_since.get_or_insert(self.now);
             }
         }

@@ -67,6 +67,15 @@ pub fn read_owner(files: impl Files) -> Result<DirectoryOwner, OpenError> {
     Ok(read(&Access::new(files, Settings::default()))?.0)
 }
 
+/// Like [`read_owner`], for the directory's format.
+///
+/// # Errors
+///
+/// As for [`read_owner`].
+pub fn read_format(files: impl Files) -> Result<u32, OpenError> {
+    Ok(read(&Access::new(files, Settings::default()))?.1)
+}
+
 /// Reads the header: the directory's owner and its format.
 ///
 /// # Errors

@@ -38,7 +38,7 @@ use super::tracking::{Scripts, Tracking};
 use crate::member::log::Core;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Keyspace, LogVersion, Reply, unpack};
+use crate::redis::{Error, Keyspace, Reply, unpack};
 use leasekv::consensus::{LogId, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,17 +183,13 @@ impl Clients {
 
     /// Returns the path that a request takes, and a flag. The flag is `true` if the request is a read, and its
     /// connection has no earlier unanswered request.
-    ///
-    /// When an upgrade of the log version enables forwarding, a connection stays on the direct path until its requests
-    /// there are answered. Otherwise a forwarded request could overtake them.
-    pub(crate) fn path(&self, request: &Submitted, version: LogVersion) -> (RequestPath, bool) {
+    pub(crate) fn path(&self, request: &Submitted) -> (RequestPath, bool) {
         if request.is_write() && !self.table.may_be_standalone(request.connection) {
             return (RequestPath::Direct, false);
         }
         let Client { port, direct, forwarded, .. } = self.table.get(request.connection);
-        let is_forwarded = port == Port::Standalone && version.has_forwarding() && direct == 0;
         (
-            if is_forwarded { RequestPath::Forwarded } else { RequestPath::Direct },
+            if port == Port::Standalone { RequestPath::Forwarded } else { RequestPath::Direct },
             !request.is_write() && direct + forwarded == 0,
         )
     }
@@ -473,7 +469,7 @@ impl Clients {
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
         // Do not reserve an element for a client that is not reading its replies.
         self.paused.connections().for_each(|connection| self.blocked.note_not_run(connection));
-        let may_claim = |connection| core.version().has_forwarding() && self.table.is_standalone(connection);
+        let may_claim = |connection| self.table.is_standalone(connection);
         self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }
 
@@ -483,10 +479,9 @@ impl Clients {
     /// No element is meant for these pops. So if this member goes on leading, they [only check](Submitted::only_checks),
     /// and return to their positions in the queue. As writes, they could take an element from an older pop that has
     /// stayed blocked at a standalone port.
-    pub(crate) fn take_blocked_direct(&mut self, version: LogVersion) -> Vec<Packed> {
-        let mut requests =
-            self.blocked.take_all(|connection| version.has_forwarding() && self.table.is_standalone(connection));
-        for (request, _) in requests.iter_mut().filter(|(request, _)| request.is_write() && version.has_trials()) {
+    pub(crate) fn take_blocked_direct(&mut self) -> Vec<Packed> {
+        let mut requests = self.blocked.take_all(|connection| self.table.is_standalone(connection));
+        for (request, _) in requests.iter_mut().filter(|(request, _)| request.is_write()) {
             (request.only_checks, request.is_readonly) = (true, false);
         }
         requests

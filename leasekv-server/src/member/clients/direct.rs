@@ -76,14 +76,6 @@ impl Requests {
         self.proposed.iter().map(|in_flight| &in_flight.proposal)
     }
 
-    /// The size of the writes that are not in the log yet, plus the padding of all unapplied `SETRANGE` commands.
-    /// Padding is the zeros that `SETRANGE` inserts when it writes past the end of a value.
-    pub(crate) fn unlogged_bytes(&self) -> usize {
-        let proposals = self.in_flight().chain(&self.gathered);
-        proposals.map(|proposal| proposal.writes.len() + proposal.padding_bytes).sum::<usize>()
-            + self.unconfirmed.write_bytes()
-    }
-
     /// An upper bound on the memory that the proposed writes add to the keyspace, in bytes.
     pub(crate) fn proposed_growth(&self) -> usize {
         self.in_flight().map(|proposal| proposal.growth).sum()

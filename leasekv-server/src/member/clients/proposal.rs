@@ -34,11 +34,12 @@ pub(crate) struct Load {
 
 impl Load {
     /// The load of one write whose encoding is `packed_bytes` long.
+    #[cfg(test)]
     pub(crate) fn of_write(spec: &Spec, args: &[&[u8]], packed_bytes: usize) -> Load {
         Load::of_padded_write(spec, args, packed_bytes + padding_bytes(spec, args))
     }
 
-    /// Like [`of_write`](Self::of_write), if `bytes` already includes the padding.
+    /// The load of one write. `bytes` is the length of its encoding, plus its padding.
     pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
         Load { bytes, growth: bytes + args.len() * ARGUMENT_OVERHEAD_BYTES, is_expensive: spec.needs_trial(args) }
     }

@@ -5,9 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::proposal::Load;
 use super::request::{ConnectionId, Packed, Submitted};
-use crate::redis::unpack;
 use leasekv::consensus::Time;
 
 /// The requests in the order of their arrival. Each connection's limits on unanswered requests bound their number.
@@ -17,15 +15,7 @@ pub(super) struct Unconfirmed {
     /// The connections that have had a request here since the queue was last empty.
     connections: BTreeSet<ConnectionId>,
     bytes: usize,
-    /// The size of the writes, plus the padding that `SETRANGE` may add.
-    write_bytes: usize,
     latest_arrival: Option<Time>,
-}
-
-/// The encoded size of a write, plus the padding that `SETRANGE` may add; 0 for a read.
-fn write_bytes((request, packed): &Packed) -> usize {
-    let args = request.is_write().then(|| unpack(packed).expect("this process packed the request").0);
-    args.map_or(0, |args| Load::of_write(request.spec, &args, packed.len()).bytes)
 }
 
 impl Unconfirmed {
@@ -35,10 +25,6 @@ impl Unconfirmed {
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    pub(super) fn write_bytes(&self) -> usize {
-        self.write_bytes
     }
 
     pub(super) fn latest_arrival(&self) -> Option<Time> {
@@ -54,9 +40,7 @@ impl Unconfirmed {
         self.requests.front().map(|(request, _)| request)
     }
 
-    pub(super) fn push(&mut self, packed: Packed) {
-        self.write_bytes += write_bytes(&packed);
-        let (request, args) = packed;
+    pub(super) fn push(&mut self, (request, args): Packed) {
         self.latest_arrival = self.latest_arrival.max(Some(request.arrived_at));
         self.connections.insert(request.connection);
         self.bytes += args.len();
@@ -66,7 +50,6 @@ impl Unconfirmed {
     pub(super) fn pop_if(&mut self, is_due: impl FnOnce(&Submitted) -> bool) -> Option<Submitted> {
         let first = self.requests.pop_front_if(|(first, _)| is_due(first))?;
         self.bytes -= first.1.len();
-        self.write_bytes -= write_bytes(&first);
         if self.requests.is_empty() {
             *self = Unconfirmed::default();
         }

@@ -16,10 +16,9 @@ use ::log::info;
 use super::commit_latency::CommitLatency;
 use super::goal::{Goal, GoalError, HANDING_OVER, Health, Step};
 use super::handover::Succession;
-use crate::member::log::{Core, Format};
+use crate::member::log::Core;
 use crate::member::peers::Peers;
 use crate::member::proposing::Proposer;
-use crate::redis::LogVersion;
 use leasekv::consensus::{Change, Configuration, Time};
 use leasekv::id::Id;
 
@@ -48,7 +47,6 @@ impl Configurator {
         goal: &Goal,
         peers: &Peers,
         core: &mut Core,
-        format: &mut Format,
         succession: &mut Succession,
         proposer: &mut Proposer,
     ) -> Result<Id, GoalError> {
@@ -60,16 +58,6 @@ impl Configurator {
             return waiting("a majority has to store the last change");
         }
         let Some(present) = core.consensus.log().configuration() else {
-            if let Some(old) =
-                peers.below_version(LogVersion::MEMBERSHIP).filter(|_| !core.log_time.version().has_membership())
-            {
-                return Err(GoalError::Refused(format!(
-                    "member {old} runs an older release, or with --hold-version: upgrade it first"
-                )));
-            }
-            // The log format is too old for membership changes, so upgrade it. Do not wait for all members to confirm
-            // that they support the new format: a dead member would block its own replacement.
-            format.require(LogVersion::MEMBERSHIP);
             return waiting("the cluster is switching to the current data format");
         };
         // If too many of the remaining voters are `Lost`, a removal is refused for good, while other goals are retried.
@@ -212,9 +200,9 @@ impl Configurator {
     }
 
     /// Appends the cluster's first configuration entry if there is none yet. After that, keeps the configured lease
-    /// duration in line with the commit latency. Does nothing if the log format predates configuration entries.
+    /// duration in line with the commit latency.
     pub(crate) fn maintain(&self, core: &mut Core) {
-        if !core.version().has_membership() || !may_configure(core) {
+        if !may_configure(core) {
             return;
         }
         let (present, longest) = (core.consensus.lease_duration(), core.options.consensus.timing.lease);

@@ -8,8 +8,7 @@
 //! - after five seconds in a row in which the member has no leader or cannot serve;
 //! - at once, if the member is [degraded](crate::member::health), which means that its connection to the leader is too
 //!   poor;
-//! - at once, if the member resumes after a long [freeze](super::freezes) of its process or machine;
-//! - if the member is a follower, and the log's format version is below 5, which forwarding needs.
+//! - at once, if the member resumes after a long [freeze](super::freezes) of its process or machine.
 //!
 //! A closed port opens again only when none of this holds, and the member's data is at most five seconds behind the
 //! leader's. If the member has a leader but a request waits too long for a commit, only the connections with unanswered
@@ -20,9 +19,7 @@
 //! leader's, so its port closes after about ten seconds. Time in which the member itself was frozen does not count
 //! towards the five seconds.
 //!
-//! A single server and a newly bootstrapped cluster accept connections at once, and let their requests wait. The log's
-//! version is raised only when all members are known to support it. So while some member of a new cluster has never
-//! started, there is no forwarding, and a leader closes its connections when it stops leading.
+//! A single server and a newly bootstrapped cluster accept connections at once, and let their requests wait.
 
 use std::time::Duration;
 
@@ -31,9 +28,6 @@ use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the first clients of a follower that has just started wait for log version 5, which forwarding needs. A new
-/// cluster switches to that version at once.
-const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a member's standalone port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +48,6 @@ pub(super) struct Situation {
     pub is_fresh: bool,
     /// The member can serve clients, provided that it has a leader.
     pub can_serve: bool,
-    /// The member is a follower and cannot forward, because the log has not switched to version 5.
-    pub cannot_forward: bool,
     /// A request has waited too long for a commit.
     pub has_stalled_request: bool,
     /// The member is degraded. See [`health`](crate::member::health).
@@ -78,20 +70,11 @@ pub(crate) struct PortState {
     last_turn: Time,
     /// For how long in a row the member has had no leader, or has been unable to serve.
     unable_for: Duration,
-    /// For how long in a row this follower has waited for log version 5. `None` once the port has left the state
-    /// `Starting`. So only the first clients after a start wait for the version: a new cluster switches at once, but an
-    /// existing cluster may not be upgraded for a long time.
-    version_awaited_for: Option<Duration>,
 }
 
 impl PortState {
     pub(crate) fn new(availability: Availability, now: Time) -> PortState {
-        PortState {
-            availability,
-            last_turn: now,
-            unable_for: Duration::ZERO,
-            version_awaited_for: Some(Duration::ZERO),
-        }
+        PortState { availability, last_turn: now, unable_for: Duration::ZERO }
     }
 
     /// Updates the port's state in a turn. Returns which connections must be closed, if any.
@@ -99,12 +82,7 @@ impl PortState {
         // Limit the time that one turn adds to the timers. If this process was paused or busy, that time says nothing
         // about the leader.
         let elapsed = now.since(std::mem::replace(&mut self.last_turn, now)).min(MAX_TURN_GAP);
-        let waited = self.version_awaited_for.filter(|_| self.availability == Availability::Starting);
-        self.version_awaited_for =
-            waited.map(|time| if situation.cannot_forward { time + elapsed } else { Duration::ZERO });
-        let awaits_version = self.version_awaited_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
-        let must_close =
-            situation.is_degraded || situation.must_close_after_freeze || situation.cannot_forward && !awaits_version;
+        let must_close = situation.is_degraded || situation.must_close_after_freeze;
         if self.availability == Availability::Closed && (must_close || !situation.has_leader || !situation.is_fresh) {
             return None;
         }
@@ -127,14 +105,11 @@ mod tests {
         has_leader: true,
         is_fresh: true,
         can_serve: true,
-        cannot_forward: false,
         has_stalled_request: false,
         is_degraded: false,
         must_close_after_freeze: false,
     };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
-    const CANNOT_FORWARD: Situation = Situation { can_serve: false, cannot_forward: true, ..WORKING };
-    const OLD_ELECTION: Situation = Situation { can_serve: false, ..LEADERLESS };
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
     fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
@@ -162,19 +137,6 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_with_an_old_log_version_waits_briefly_and_then_stays_closed() {
-        let old = (1..=20).map(|second| (second, if second == 10 { OLD_ELECTION } else { CANNOT_FORWARD }));
-        assert_eq!(play(old), (vec![(2, Closing::All)], Availability::Closed));
-    }
-
-    #[test]
-    fn a_deposed_leader_with_an_old_log_version_closes_at_once_and_opens_after_the_switch() {
-        let deposed = [(1, WORKING), (2, OLD_ELECTION), (3, CANNOT_FORWARD)];
-        assert_eq!(play(deposed), (vec![(3, Closing::All)], Availability::Closed));
-        assert_eq!(play(deposed.into_iter().chain([(4, WORKING)])).1, Availability::Open);
-    }
-
-    #[test]
     fn a_long_freeze_closes_the_port_for_a_turn_at_least() {
         let resumed = [(1, WORKING), (2, Situation { must_close_after_freeze: true, ..WORKING })];
         assert_eq!(play(resumed), (vec![(2, Closing::All)], Availability::Closed));
@@ -193,13 +155,11 @@ mod tests {
     }
 
     #[test]
-    fn a_member_waits_five_seconds_in_a_row_for_a_leader_and_two_for_the_switch() {
-        for (situation, limit_ms) in [(LEADERLESS, 5_000), (CANNOT_FORWARD, 2_000)] {
-            let mut port = PortState::new(Availability::Starting, Time::ZERO);
-            let closed_ms =
-                (1..9_000).find(|ms| port.update(Time::from_epoch(Duration::from_millis(*ms)), situation).is_some());
-            assert_eq!(closed_ms, Some(limit_ms));
-        }
+    fn a_member_waits_five_seconds_in_a_row_for_a_leader() {
+        let mut port = PortState::new(Availability::Starting, Time::ZERO);
+        let closed_ms =
+            (1..9_000).find(|ms| port.update(Time::from_epoch(Duration::from_millis(*ms)), LEADERLESS).is_some());
+        assert_eq!(closed_ms, Some(5_000));
         let outages = (1..=20).map(|second| (second, if second % 5 == 0 { WORKING } else { LEADERLESS }));
         assert_eq!(play(outages), (vec![], Availability::Open));
     }

@@ -260,7 +260,7 @@ impl FreezeDetector {
 /// Whether the log's time is established, because the current leader has committed an entry. Before that, the leader
 /// may be replaced by one that continues from a later time, and that jump would look like a freeze.
 pub(super) fn is_time_settled(core: &Core) -> bool {
-    core.version().has_forwarding() && core.last_committed().term == core.consensus.term()
+    core.last_committed().term == core.consensus.term()
 }
 
 #[cfg(test)]

@@ -58,11 +58,11 @@ mod subscribers;
 
 use std::time::Duration;
 
-use ::log::{info, warn};
+use ::log::warn;
 
 use super::clients::{Clients, ConnectionId, Interest, Request, Requests, Submitted};
 use super::health::{HealthCheck, Turn};
-use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
+use super::log::{Core, Freshness, Reads, is_confirmed};
 use super::peers::handshake::DiskState;
 use super::peers::{LinkState, Peers};
 use crate::redis::Protocol;
@@ -92,8 +92,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const ONLY_TIME: u64 = 1 << 63;
 
 /// Whether followers send probes to measure the [`health`](super::health) of their connection to the leader.
-pub(super) fn has_probes(core: &Core) -> bool {
-    core.version().has_forwarding() && !makes(Mistake::TrustsSignsOfLife)
+pub(super) fn has_probes() -> bool {
+    !makes(Mistake::TrustsSignsOfLife)
 }
 
 /// A member's state for forwarding, both as an origin and as the leader.
@@ -210,7 +210,7 @@ impl Forwarding {
     /// Asks the leader which committed entries each member has on its disk. The response updates `copies`. The leader
     /// instead asks its followers which entries they have applied, and their responses update `applied`.
     pub(super) fn ask_for_copies(&mut self, core: &Core) {
-        match core.consensus.leader().filter(|_| core.version().has_forwarding()) {
+        match core.consensus.leader() {
             Some(leader) if leader != core.id() => self.outbox.push((leader, Message::Survey)),
             Some(_) => self.outbox.extend(core.consensus.members().peers().iter().map(|it| (*it, Message::Survey))),
             None => {}
@@ -360,7 +360,7 @@ impl Forwarding {
     pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         // Send subscriber counts first. If a client subscribes and then publishes, the leader must count that
         // subscription in the reply that it computes for the publishing script or transaction.
-        let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
+        let peers = core.consensus.members().peers();
         self.sent_counts.send_updates(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
         self.update_inbox(core);
         self.freezes.note_turn(core);
@@ -386,7 +386,7 @@ impl Forwarding {
 
     /// Sends the leader the origin's new parcels, and any probe or ReadIndex request that is due.
     fn send_requests(&mut self, core: &mut Core, clients: &mut Clients) {
-        if !self.is_in_use(clients) || !core.version().has_forwarding() {
+        if !self.is_in_use(clients) || !core.has_served_version() {
             return self.origin.free_spare_buffers();
         }
         let (now, term) = (core.now(), core.consensus.term());
@@ -464,7 +464,6 @@ impl Forwarding {
         clients: &mut Clients,
         requests: &mut Requests,
         freshness: &Freshness,
-        format: &Format,
     ) {
         for (member, durations) in std::mem::take(&mut self.inbox.durations) {
             self.send(member, Message::Durations(durations), core, clients);
@@ -476,18 +475,16 @@ impl Forwarding {
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (Forwarding { inbox, outbox, .. }, commit) = (&mut *self, core.last_committed());
-        if inbox.announce(commit.index) && core.version().has_forwarding() {
+        if inbox.announce(commit.index) {
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, Message::Committed(commit))));
         }
         for (position, claim) in clients.blocked.claims.announcements.drain(..) {
             let announcement = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, announcement.clone())));
         }
-        if core.version().has_forwarding() {
-            self.applied.send(core, &mut self.outbox);
-        }
+        self.applied.send(core, &mut self.outbox);
         self.update_health(core, freshness);
-        self.update_availability(core, clients, requests, freshness, format);
+        self.update_availability(core, clients, requests, freshness);
         self.queue_returns(core, clients);
     }
 
@@ -511,7 +508,7 @@ impl Forwarding {
     /// Passes this turn's state to the health check, which may queue messages for the peers.
     fn update_health(&mut self, core: &Core, freshness: &Freshness) {
         let now = core.now();
-        match core.consensus.leader().filter(|_| has_probes(core)) {
+        match core.consensus.leader().filter(|_| has_probes()) {
             Some(leader) if leader == core.id() => return self.health.lead(),
             Some(leader) => self.health.follow(leader, core.consensus.term(), now),
             None => {}
@@ -534,30 +531,21 @@ impl Forwarding {
         clients: &mut Clients,
         requests: &mut Requests,
         freshness: &Freshness,
-        format: &Format,
     ) {
         let now = core.now();
-        let (is_forwarding_on, may_enable_forwarding) =
-            (core.version().has_forwarding(), format.allowed().has_forwarding());
         let has_timed_out = |arrived_at| core.progress.has_timed_out(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.has_caught_up();
         let is_fresh = freshness.is_fresh(&core.consensus, now);
         // A follower whose disk does not work stops getting entries, because the leader limits how many unacknowledged
         // entries it sends. Its data then becomes stale.
         let is_stale_from_disk = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
-        let awaits_time = is_forwarding_on && !core.consensus.is_leader() && !self.freezes.knows_time;
+        let awaits_time = !core.consensus.is_leader() && !self.freezes.knows_time;
         let situation = Situation {
             has_leader: self.is_linked,
             // A follower must also know the leader's time, or it could not detect a freeze. A leader has all committed
             // entries, so it counts as fresh even before its first commit since startup.
             is_fresh: is_fresh && !awaits_time || core.consensus.is_leader() && !has_caught_up,
-            // Without forwarding, only the leader can serve. If the log format is allowed to switch to forwarding, the
-            // leader lets its clients wait for that switch.
-            can_serve: match is_forwarding_on {
-                true => has_caught_up && !is_stale_from_disk,
-                false => core.consensus.is_leader() && !may_enable_forwarding,
-            },
-            cannot_forward: !is_forwarding_on && matches!(core.leadership, Leadership::Following(_)),
+            can_serve: has_caught_up && core.has_served_version() && !is_stale_from_disk,
             has_stalled_request: self.origin.first_arrival().is_some_and(has_timed_out),
             is_degraded: self.health.leader_if_degraded().is_some(),
             must_close_after_freeze: self.freezes.must_close(core),
@@ -573,9 +561,6 @@ impl Forwarding {
             }
             Closing::All if situation.is_degraded => {
                 warn!("closing the standalone connections: the link to the leader is too poor")
-            }
-            Closing::All if situation.cannot_forward => {
-                info!("closing the standalone connections: another member leads")
             }
             Closing::All if situation.has_leader => {
                 warn!("closing the standalone connections: this member is not up to date")
@@ -602,6 +587,6 @@ impl Forwarding {
         if origin.next_expensive_reader().is_some() {
             return Some(core.now());
         }
-        (self.is_in_use(clients) && core.version().has_forwarding()).then_some(*probe_at)
+        (self.is_in_use(clients) && core.has_served_version()).then_some(*probe_at)
     }
 }

@@ -24,6 +24,9 @@ pub(crate) enum Leadership {
     /// This member leads in the given term, but may have lost its quorum or is about to resign. New entries might never
     /// be committed, so requests that need an entry have to wait.
     Doubting(Term),
+    /// This member leads in the given term, but has yet to apply a switch to a later log version. Requests have to wait,
+    /// because the version decides what they mean and how they are logged.
+    Switching(Term),
     Following(Id),
     Leaderless,
 }
@@ -32,7 +35,7 @@ impl Leadership {
     /// The term in which this member leads; `None` if it does not lead.
     pub(crate) fn term(self) -> Option<Term> {
         match self {
-            Leadership::Leading(term) | Leadership::Doubting(term) => Some(term),
+            Leadership::Leading(term) | Leadership::Doubting(term) | Leadership::Switching(term) => Some(term),
             Leadership::Following(_) | Leadership::Leaderless => None,
         }
     }
@@ -130,9 +133,9 @@ impl Core {
         self.store.keyspace.clock().log_version()
     }
 
-    /// Whether the log version lets the leader run expensive requests in a trial before it logs them.
-    pub(crate) fn has_trials(&self) -> bool {
-        self.log_time.version().has_trials()
+    /// Whether the applied entries have switched the log to a version in which requests are served.
+    pub(crate) fn has_served_version(&self) -> bool {
+        self.version() >= LogVersion::OLDEST_SERVED
     }
 
     /// This member's estimate of the cluster-wide time that decides when keys expire, in milliseconds.

@@ -1,10 +1,14 @@
 //! Decides when the leader switches the log to a later format version, and tracks which version the data directory
 //! contains.
+//!
+//! A log that is older than [`LogVersion::OLDEST_SERVED`] is switched by the first leader with a quorum, whatever its peers
+//! offer. That entry is the whole migration of an old directory. A member cannot migrate by itself when it starts, because
+//! it does not know whether its last entries will be committed.
 
 use ::log::info;
 
 use super::batch::Batch;
-use super::core::Core;
+use super::core::{Core, Leadership};
 use crate::redis::LogVersion;
 use leasekv::consensus::{Consensus, LogId};
 
@@ -21,12 +25,9 @@ pub(crate) enum Upgrade {
 
 #[derive(Debug)]
 pub(crate) struct Format {
-    /// The latest version of the log format that all members can read.
+    /// The latest version of the log format that all members can read, or else the oldest that is served.
     allowed: LogVersion,
-    /// The log format version to upgrade to without waiting for every member to confirm support. A membership change
-    /// that needs a newer format sets this, so that a dead member cannot block its own replacement.
-    required: LogVersion,
-    /// The highest log format version among the entries that are on disk or on their way there.
+    /// The highest log format version among the entries that are on disk or on their way there, or else the oldest that is served.
     stored: LogVersion,
     /// The last cluster ID in the entries that are on disk or on their way there. It may not be committed. This random
     /// ID distinguishes clusters whose members have the same IDs.
@@ -37,22 +38,14 @@ pub(crate) struct Format {
 
 impl Format {
     pub(crate) fn new(consensus: &Consensus<Batch>) -> Format {
-        let (first, is_new) = (LogVersion::FIRST, !consensus.has_log());
-        let mut format = Format { allowed: first, required: first, stored: first, stored_cluster_id: None, is_new };
+        let (oldest, is_new) = (LogVersion::OLDEST_SERVED, !consensus.has_log());
+        let mut format = Format { allowed: oldest, stored: oldest, stored_cluster_id: None, is_new };
         format.note_stored(consensus.log().entries().filter_map(|(_, entry)| entry.command()), true);
         format
     }
 
     pub(crate) fn allow(&mut self, latest: LogVersion) {
-        self.allowed = latest.clamp(self.required, LogVersion::LATEST);
-    }
-
-    pub(crate) fn allowed(&self) -> LogVersion {
-        self.allowed
-    }
-
-    pub(crate) fn require(&mut self, version: LogVersion) {
-        self.required = version;
+        self.allowed = latest.clamp(LogVersion::OLDEST_SERVED, LogVersion::LATEST);
     }
 
     /// Records batches that are being written to disk. `lacks_cluster_id` means that no cluster ID is known to be
@@ -87,9 +80,10 @@ impl Format {
     /// Whether the log must switch to a later version now. The leader switches only when it is sure of its quorum: it
     /// has committed an entry in this term, or is the only voter.
     pub(crate) fn upgrade(&self, core: &Core) -> Upgrade {
+        let may_append = matches!(core.leadership, Leadership::Leading(_) | Leadership::Switching(_));
         if core.log_time.version() >= self.allowed {
             Upgrade::None
-        } else if core.is_leading() && (core.consensus.is_up_to_date() || core.consensus.members().is_sole_voter()) {
+        } else if may_append && (core.consensus.is_up_to_date() || core.consensus.members().is_sole_voter()) {
             Upgrade::Due(self.allowed)
         } else {
             Upgrade::NeedsQuorum

@@ -317,14 +317,20 @@ impl LogTime {
     /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
     ///
     /// `record` is a further record for the entry.
-    pub(crate) fn stamp(&mut self, now: Time, version: LogVersion, record: Option<Record>, writes: &[u8]) -> Batch {
+    pub(crate) fn stamp(
+        &mut self,
+        now: Time,
+        version: Option<LogVersion>,
+        record: Option<Record>,
+        writes: &[u8],
+    ) -> Batch {
         let mut requests = Vec::new();
-        if version > self.version() {
+        if let Some(version) = version.filter(|it| *it > self.version()) {
             self.clock.advance_to(self.ms_at(now));
             self.clock.upgrade_to(version.number());
             self.leading = self.leading.map(|(term, _)| (term, Reading { ms: self.clock.ms(), at: now }));
             Record::Version(version.number()).pack(&mut requests);
-            if version.has_cluster_id() && self.clock.cluster_id().is_none() {
+            if self.clock.cluster_id().is_none() {
                 Record::ClusterId(self.new_cluster_id).pack(&mut requests);
             }
         }
@@ -465,7 +471,7 @@ mod tests {
             for wall_ms in [10_000 - step_ms, 10_000 + step_ms] {
                 let mut time = LogTime { wall_clock: reading(wall_ms, 0), ..leader() };
                 assert_eq!(time.has_wall_clock_jumped(at(500)), has_jumped, "{wall_ms}");
-                assert_eq!(time.stamp(at(500), LogVersion::FIRST, None, &[]).at_ms, 10_500);
+                assert_eq!(time.stamp(at(500), None, None, &[]).at_ms, 10_500);
                 let unix_ms = if is_logged { wall_ms } else { 10_000 };
                 assert_eq!(time.to_unix_us(10_000_007), 1_000 * unix_ms + 7, "{wall_ms}");
                 assert!(!time.has_wall_clock_jumped(at(500)));

@@ -6,7 +6,6 @@ use super::former::FormerClusters;
 use super::handshake::{DiskState, Handshake, LogEnd, Refusal, Status, TimeReport};
 use super::split_brain::{ServingState, Stop};
 use super::{LinkState, Metadata, Peers, Problem};
-use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::{Index, Members, Time};
 use leasekv::id::Id;
@@ -642,16 +641,4 @@ fn a_peers_count_of_the_time_outlasts_its_restart_and_only_an_empty_one_sends_it
     assert_eq!(one.peers.wall_clocks_of_empty().next(), None);
     one.peers.peer(Id(3)).state = Some(Status::default());
     assert_eq!(Vec::from_iter(one.peers.wall_clocks_of_empty()), [(7, after(4))]);
-}
-
-#[test]
-fn a_member_is_below_a_version_only_if_that_is_known() {
-    let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1));
-    let below = |one: &Member| [2, 3].map(|version| one.peers.below_version(LogVersion::new(version)));
-    assert_eq!(below(&one), [None, Some(one.id)]);
-    assert!(meet(&mut one, &mut two));
-    assert_eq!(below(&one), [None, Some(two.id)]);
-    // The first release sends no handshake.
-    one.peers.note_link(Id(3), LinkState::Open);
-    assert_eq!(below(&one)[0], Some(Id(3)));
 }

@@ -38,7 +38,6 @@ use crate::member::forwarding::Inbox;
 use crate::member::log::batch::Record;
 use crate::member::log::{Core, Leadership, Upgrade};
 use crate::member::options::Options;
-use crate::redis::LogVersion;
 use crate::redis::packed::packed_len;
 use leasekv::consensus::{Index, Time};
 
@@ -86,6 +85,7 @@ impl Agenda {
     fn may_propose(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let may_append_as_leader = match core.leadership {
             Leadership::Leading(_) => self.upgrade != Upgrade::NeedsQuorum,
+            Leadership::Switching(_) => matches!(self.upgrade, Upgrade::Due(_)),
             Leadership::Doubting(_) => self.must_inform_successor,
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
@@ -170,12 +170,10 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Asks for the checkpoint `id` to be logged with the next entry. Returns `false` unless this member leads, and the
-    /// log version has checkpoints.
+    /// Asks for the checkpoint `id` to be logged with the next entry. Returns `false` unless this member leads.
     pub(crate) fn request_checkpoint(&mut self, id: u64, core: &Core) -> bool {
-        let can_log = core.is_leading() && core.log_time.version().has_checkpoints();
-        self.checkpoint_wanted = can_log.then_some(id);
-        can_log
+        self.checkpoint_wanted = core.is_leading().then_some(id);
+        core.is_leading()
     }
 
     pub(crate) fn note_link_opened(&mut self) {
@@ -243,12 +241,16 @@ impl Proposer {
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
         let direct_bytes = requests.gathered().front().map_or(0, Proposal::bytes);
         let (version, (has_direct, parcels, forwarded)) = match agenda.upgrade {
-            Upgrade::Due(version) => (version, (false, 0, Load::default())),
-            Upgrade::None | Upgrade::NeedsQuorum => {
-                (LogVersion::FIRST, inbox.plan(direct_bytes, core.options.entry_bytes))
-            }
+            Upgrade::Due(version) => (Some(version), (false, 0, Load::default())),
+            // A leader that hands over logs the time even before its switch.
+            _ if !core.has_served_version() => (None, (false, 0, Load::default())),
+            Upgrade::None | Upgrade::NeedsQuorum => (None, inbox.plan(direct_bytes, core.options.entry_bytes)),
         };
         let mut proposal = if has_direct { requests.next_proposal() } else { Proposal::default() };
+        assert!(
+            proposal.is_empty() && parcels == 0 || core.has_served_version(),
+            "no request is logged in an old version"
+        );
         let has_write_to_try = || {
             let mut all = std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
             all.any(|writes| {
@@ -258,7 +260,7 @@ impl Proposer {
         };
         let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !has_write_to_try() {
             Requests::refuse_too_new_writes(&mut proposal, core.log_time.version());
-            let start = if core.has_trials() { mark_requests(&mut proposal) } else { 0 };
+            let start = mark_requests(&mut proposal);
             (proposal.logged, proposal.growth) = (start..proposal.writes.len(), proposal.growth + forwarded.growth);
             if proposal.requests.iter().any(|request| request.is_returnable) {
                 let mut offset = start;
@@ -302,7 +304,7 @@ impl Proposer {
     pub(crate) fn end_turn(&mut self, last: Index, core: &mut Core, requests: &mut Requests) {
         let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.last_index() > last;
         if is_sending && needs_fresh_timestamp(core, requests) {
-            let batch = core.log_time.stamp(core.now(), LogVersion::FIRST, None, &[]);
+            let batch = core.log_time.stamp(core.now(), None, None, &[]);
             let id = core.propose(batch);
             requests.note_proposed(id, VecDeque::new(), Proposal::default());
             self.needs_entry = false;

@@ -3,15 +3,12 @@
 //! The exact growth that a write causes is known only after it has run. So the leader first checks an estimate, which
 //! includes the entries that are not applied yet. If the estimate clearly fits, the write is logged unchanged.
 //! Otherwise the write gets a [*trial*](crate::redis::keyspace::trial): the leader runs it before logging it, measures
-//! the growth, and refuses the write if necessary. Old log versions have no trials, and refuse writes by the estimate
-//! alone.
+//! the growth, and refuses the write if necessary.
 
 use crate::member::clients::{Load, Requests};
 use crate::member::log::Core;
-use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
-use crate::redis::transaction::commands;
-use crate::redis::{DiskRoom, Error, Keyspace, Kind, Spec};
+use crate::redis::{DiskRoom, Error, Keyspace, Spec};
 
 #[derive(Debug)]
 pub(crate) struct Space {
@@ -50,7 +47,7 @@ impl Space {
                 || !keyspace.has_room_to_grow(growth)
                 || keyspace.limits().max_memory.is_some_and(|max| keyspace.used_memory() + growth > max)
         };
-        core.has_trials() && (load.is_expensive || load.growth > 0 && may_lack_space())
+        load.is_expensive || load.growth > 0 && may_lack_space()
     }
 
     /// Returns an error if the request can be refused without a trial, because it may add data and the disks are full.
@@ -59,39 +56,4 @@ impl Space {
         // attempt.
         (self.lacks_disk && spec.op != Op::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
     }
-
-    /// For log versions without trials: returns an error if, by the estimate, the request may not fit into memory or
-    /// onto the disks. Only the leader calls this.
-    pub(crate) fn refusal_without_trials(
-        &self,
-        spec: &Spec,
-        args: &[&[u8]],
-        max_memory: Option<usize>,
-        core: &Core,
-        requests: &Requests,
-    ) -> Option<Error> {
-        if spec.kind != Kind::Write || !self.lacks_disk && max_memory.is_none() {
-            return None;
-        }
-        let keyspace = core.keyspace();
-        if self.lacks_disk {
-            let logged = args.iter().map(|arg| arg.len() + 1).sum();
-            let fits = self.disk_room(keyspace).fits(logged, [0, 0], false);
-            return (!fits || needs_room(spec, args)).then_some(Error::DISK_FULL);
-        }
-        let max_memory = max_memory.filter(|_| needs_room(spec, args))?;
-        let proposed = requests.proposed().filter_map(|id| core.consensus.log().entry(id.index)?.command());
-        let bytes: usize = proposed.map(|batch| batch.requests.len()).sum();
-        (keyspace.used_memory() + bytes + requests.unlogged_bytes() > max_memory).then_some(Error::MEMORY_FULL)
-    }
-}
-
-/// Whether a command can add data. For a wrapper such as `EXEC` or `ONCE`, checks the commands inside it.
-fn needs_room(spec: &Spec, args: &[&[u8]]) -> bool {
-    let needs_memory = |spec: &Spec, args: &[&[u8]]| {
-        let (spec, args) = spec.inner(args);
-        spec.needs_memory(args)
-    };
-    needs_memory(spec, args)
-        || spec.op == Op::Exec && commands(args).any(|(spec, args)| needs_memory(spec, split_prefix(&args).1))
 }

@@ -31,7 +31,6 @@ impl Machine {
 pub(in crate::member) struct Machines {
     pub(super) members: Vec<Machine>,
     now: Duration,
-    allowed_version: u32,
     /// The number of requests so far. Each request uses a new connection, numbered by this counter.
     request_count: u64,
     replies: BTreeMap<ConnectionId, String>,
@@ -49,7 +48,6 @@ fn id(position: usize) -> Id {
 /// Starts members, and waits until all of them have switched to the latest version of the log format.
 pub(in crate::member) fn upgraded_cluster(count: usize) -> Machines {
     let mut machines = Machines::new(count);
-    machines.allow_version(LATEST_VERSION);
     machines.leader();
     machines.run(SECOND);
     assert_eq!(machines.versions(), vec![LATEST_VERSION; count]);
@@ -63,7 +61,6 @@ impl Machines {
         let mut machines = Machines {
             members: (0..count).map(|_| machine()).collect(),
             now: Duration::ZERO,
-            allowed_version: 0,
             request_count: 0,
             replies: BTreeMap::new(),
             is_stalled: false,
@@ -90,15 +87,6 @@ impl Machines {
         }
     }
 
-    pub(super) fn allow_version(&mut self, latest: u32) {
-        self.allowed_version = latest;
-        for machine in &mut self.members {
-            if let Some(member) = &mut machine.member {
-                member.allow_version(latest);
-            }
-        }
-    }
-
     pub(super) fn start(&mut self, position: usize) {
         let all: Vec<Id> = (0..self.members.len()).map(id).collect();
         let recovered = self.members[position].disk.restored().map(|consensus| {
@@ -113,7 +101,7 @@ impl Machines {
         let (seed, now) = (position as u64 + self.request_count, self.clock(position));
         let member = Member::start(id(position), addresses, 7, Options::default(), recovered, seed, now);
         let mut member = member.expect("it has left that itself");
-        member.allow_version(self.allowed_version);
+        member.allow_version(LATEST_VERSION);
         self.members[position].member = Some(member);
     }
 

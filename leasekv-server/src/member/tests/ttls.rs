@@ -1,11 +1,9 @@
-//! Tests of key expiry when wall clocks are wrong or jump. Also tests the upgrade to log format 2, which makes expiry
-//! independent of wall clocks.
+//! Tests of key expiry when wall clocks are wrong or jump. Also tests the switch that begins every log.
 
 use std::time::Duration;
 
 use super::machines::{HOUR, Machines, SECOND, upgraded_cluster};
 use crate::member::forwarding::Message;
-use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use leasekv::id::Id;
 
 fn ttl(machines: &mut Machines, key: &str) -> i64 {
@@ -17,7 +15,6 @@ fn ttl(machines: &mut Machines, key: &str) -> i64 {
 fn a_new_cluster_accepts_newer_commands_that_arrive_before_its_first_commit() {
     let replies = [0, 1, 2].map(|position| {
         let mut machines = Machines::new(3);
-        machines.allow_version(LATEST_VERSION);
         machines.submit_to(position, "hset a field 1")
     });
     let is_served = |reply: &String| reply == ":1";
@@ -27,61 +24,17 @@ fn a_new_cluster_accepts_newer_commands_that_arrive_before_its_first_commit() {
 }
 
 #[test]
-fn the_switch_waits_for_permission_and_reaches_every_member() {
+fn the_switch_comes_before_the_first_request_in_an_entry_of_its_own() {
     let mut machines = Machines::new(3);
-    machines.run(2 * SECOND);
-    machines.submit("set a 1 ex 100");
-    let old = machines.members[0].member().keyspace().freeze().encode_chunk(0, 1_000).0;
-    assert!(old.starts_with(b"\x03\x01t\x08"), "as 3f83848 has it: {old:?}");
-    assert_eq!(machines.versions(), [FIRST_VERSION; 3]);
-    assert_eq!(machines.formats(), [2; 3]);
-    machines.allow_version(99);
+    let replies = [0, 1, 2].map(|position| machines.submit_to(position, "incr a"));
+    assert!(replies.contains(&":1".to_owned()), "{replies:?}");
     machines.run(SECOND);
-    assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
-    assert_eq!(machines.formats(), [9; 3]);
-    assert_eq!(machines.submit("ttl a"), ":99");
-    // The log format is never downgraded, even if the members now allow only version 1. So the data directories stay in
-    // format 9, which is the one for the latest log format.
-    machines.allow_version(FIRST_VERSION);
-    machines.restart_all(SECOND);
-    assert_eq!(machines.formats(), [9; 3]);
-    assert_eq!(machines.submit("exists a"), ":1");
-    machines.run(SECOND);
-    assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
-}
-
-/// During a rolling upgrade, members that run the old release would reject log entries with newer commands. So the
-/// leader must refuse those commands until the cluster has switched to log format 2.
-#[test]
-fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
-    const LATER: [&str; 6] =
-        ["getex a", "incrbyfloat a 1.5", "rename a b", "renamenx b a", "setrange a 0 2", "watch a 12345678"];
-    const TRANSACTION: &str = "exec \x02\x04incr\x01n\x02\x03get\x01n";
-    let mut machines = Machines::new(3);
-    machines.submit("set a 1");
-    for line in LATER {
-        for line in [line, &format!("once token {line}")] {
-            let reply = machines.submit(line);
-            assert!(reply.contains("needs an upgrade of all members"), "{reply}");
-        }
+    assert_eq!((machines.versions(), machines.formats()), (vec![8; 3], vec![9; 3]));
+    for machine in &machines.members {
+        let mut batches = machine.member().consensus().log().entries().filter_map(|(_, entry)| entry.command());
+        let first = batches.find(|it| it.version().is_some() || !it.writes().is_empty()).expect("an entry");
+        assert!(first.version() == Some(8) && first.cluster_id().is_some() && first.writes().is_empty());
     }
-    let reply = machines.submit(TRANSACTION);
-    let refusal = "-ERR 'exec' needs an upgrade of all members";
-    assert!(reply.starts_with(refusal), "{reply}");
-    let leader = machines.leader();
-    let log = machines.members[leader].member().consensus().log();
-    let batches = log.entries().filter_map(|(_, entry)| entry.command());
-    let requests = batches.flat_map(|batch| batch.requests());
-    let names: Vec<String> = requests.map(|args| String::from_utf8_lossy(args[0]).into_owned()).collect();
-    assert_eq!(names.len(), 2 + 2 * LATER.len());
-    assert!(names.iter().all(|name| name == "set" || name == "once"));
-
-    machines.allow_version(LATEST_VERSION);
-    machines.run(SECOND);
-    let replies = LATER.map(|line| machines.submit(line));
-    assert_eq!(replies, ["$1 1", "$3 2.5", "+OK", ":1", ":3", "+OK"]);
-    assert_eq!(machines.submit("once token incrbyfloat a 0.5"), "$1 3");
-    assert_eq!(machines.submit(TRANSACTION), "*2 :1 $1 1");
 }
 
 #[test]
@@ -102,7 +55,6 @@ fn restarted_members_know_which_watched_keys_have_changed() {
 #[test]
 fn a_single_server_accepts_all_writes_from_the_start() {
     let mut machines = Machines::new(1);
-    machines.allow_version(LATEST_VERSION);
     assert_eq!(machines.submit_to(0, "incrbyfloat a 1.5"), "$3 1.5");
 }
 
@@ -120,25 +72,6 @@ fn a_wall_clock_that_was_ahead_makes_no_key_live_longer() {
         machines.run(Duration::from_millis(20));
         assert_eq!(machines.submit("get lock"), "$-1");
     }
-}
-
-#[test]
-fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
-    let mut machines = Machines::new(3);
-    machines.set_wall_offsets(3_600_000);
-    machines.run(2 * SECOND);
-    machines.submit("set a 1");
-    machines.set_wall_offsets(0);
-    machines.submit("set lock 1 ex 2");
-    // Before the upgrade, the key outlives its TTL of 2 s. In version 1 of the log format, keys expire by the highest
-    // wall-clock time seen so far, and the wall clocks have jumped back by an hour.
-    machines.run(5 * SECOND);
-    assert_eq!(machines.submit("get lock"), "$1 1");
-    machines.allow_version(LATEST_VERSION);
-    machines.run(Duration::from_millis(2_100));
-    assert_eq!(machines.submit("get lock"), "$-1");
-    assert_eq!(machines.submit("set lock 1 ex 2"), "+OK");
-    assert_eq!(machines.submit("ttl lock"), ":2");
 }
 
 #[test]
@@ -217,15 +150,11 @@ fn time_in_which_no_member_ran_counts() {
 
 #[test]
 fn no_read_sees_a_key_after_its_end_however_long_nothing_has_happened() {
-    for version in [FIRST_VERSION, LATEST_VERSION] {
-        let mut machines = Machines::new(1);
-        machines.allow_version(version);
-        machines.run(SECOND);
-        machines.submit("set x v px 100");
-        // Let the TTL pass without running the member, so that the log has no record of the key's expiry yet.
-        machines.skip_time(Duration::from_millis(150));
-        assert_eq!(machines.submit("get x"), "$-1");
-    }
+    let mut machines = upgraded_cluster(1);
+    machines.submit("set x v px 100");
+    // Let the TTL pass without running the member, so that the log has no record of the key's expiry yet.
+    machines.skip_time(Duration::from_millis(150));
+    assert_eq!(machines.submit("get x"), "$-1");
 }
 
 #[test]

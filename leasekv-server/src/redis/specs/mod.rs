@@ -112,10 +112,6 @@ pub static SCRIPT_READ: Spec = derived(Spec {
     ..special(Script, Read)
 });
 
-/// `FUNCTION FLUSH` while the log cannot have libraries. The server only replies `OK`.
-pub(crate) static EMPTY_FUNCTION_FLUSH: Spec =
-    Spec { kind: Connection, version: FIRST_VERSION, ..named("function|flush") };
-
 /// A template for a write that only the server can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
 const fn internal(name: &'static str, op: Op, arity: i8) -> Spec {

@@ -33,8 +33,7 @@ use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::peers::split_brain::ServingState;
 use crate::member::{Batch, Member, Options, Peers, Recovered};
-use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
-use crate::redis::{RequestLimits, Stopwatch};
+use crate::redis::{LogVersion, RequestLimits, Stopwatch};
 use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
@@ -149,6 +148,7 @@ impl Node {
             return Err(format!("--data {}: {refusal}", settings.data.display()).into());
         }
         let identity = Identity::of(settings)?;
+        identity::check_held_format(settings)?;
         let has_synced = Arc::new(AtomicBool::new(false));
         let synced = Arc::clone(&has_synced);
         let (woken, wakes) = sync_channel(1);
@@ -163,10 +163,10 @@ impl Node {
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
         let version = match settings.holds_version {
-            true => FIRST_VERSION,
-            false => LATEST_VERSION,
+            true => LogVersion::OLDEST_SERVED,
+            false => LogVersion::LATEST,
         };
-        let mut node = Node::new(settings, clock, identity, directory, recovered, options, version)?;
+        let mut node = Node::new(settings, clock, identity, directory, recovered, options, version.number())?;
         check(&node)?;
         // Empty members cannot tell a first start from lost disks, so they bootstrap a cluster only if all are empty.
         node.peers.await_all();
@@ -577,6 +577,7 @@ impl Node {
             admission: peers.problem(now),
             has_log: member.has_log(),
             has_cluster_id: peers.committed_id().is_some(),
+            has_served_version: member.has_served_version(),
             is_voter: member.is_voter(),
             may_be_learner: self.may_be_learner,
             was_ready: self.was_ready,

@@ -30,6 +30,8 @@ pub(super) struct Facts<'a> {
     /// Whether this member has the committed log entry with the cluster's random ID, by which peers recognize each
     /// other.
     pub has_cluster_id: bool,
+    /// Whether this member has applied the switch to a log version in which requests are served.
+    pub has_served_version: bool,
     pub is_voter: bool,
     /// Whether `--learner` is set, so that the member may be ready although it is not a voter.
     pub may_be_learner: bool,
@@ -90,7 +92,8 @@ impl Facts<'_> {
 
     /// The reason for not being ready that follows from Raft and the connections alone, if any.
     pub(super) fn problem(&self) -> Option<Problem> {
-        self.serving_problem().or_else(|| self.quorum_problem())
+        let old_version = (!self.has_served_version).then_some(Problem::OldVersion);
+        self.serving_problem().or(old_version).or_else(|| self.quorum_problem())
     }
 
     /// Whether a peer has rejected this member's handshake.
@@ -155,6 +158,7 @@ mod tests {
         admission: None,
         has_log: true,
         has_cluster_id: true,
+        has_served_version: true,
         is_voter: true,
         may_be_learner: false,
         was_ready: true,
@@ -167,6 +171,13 @@ mod tests {
 
     fn reason(facts: Facts<'_>) -> Option<Problem> {
         facts.unready(|| None)
+    }
+
+    #[test]
+    fn no_member_is_ready_before_the_switch_to_a_served_version() {
+        let old = Facts { has_served_version: false, ..READY };
+        assert_eq!(old.problem(), Some(Problem::OldVersion));
+        assert_eq!(Facts { role: Role::Leaderless, ..old }.problem(), Some(Problem::NoLeader(None)));
     }
 
     #[test]

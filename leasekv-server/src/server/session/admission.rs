@@ -28,12 +28,9 @@
 //! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
 //!   requests to the leader instead of redirecting clients.
 //! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
-//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
-//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
 //! - An *expensive read* can take far more time or memory than the size of its request suggests.
 //! - The member *pauses* a client's submitted reads while that client has too many unsent replies. That is separate
 //!   from a paused connection, from which the server reads no more requests.
-//! - A *restricted user* is a user from `--users-file` who may not use all commands, keys and channels.
 
 use std::time::Duration;
 
@@ -95,13 +92,9 @@ pub(super) enum Decision<'a> {
 pub(super) enum Hold {
     /// Enough memory for a long reply of this estimated size.
     Memory { reply_bytes: usize },
-    /// The switch of a new cluster to a log version with several databases.
-    Databases,
     /// The end of the [startup check](Facts::is_starting). In that check, a sole voter waits for up to a second, in
     /// case another server reports that the voter's data is outdated.
     Start,
-    /// This leader must first apply its proposed switch to a later log version.
-    Switch,
     /// This member must first apply all entries that are committed at this moment.
     CatchUp,
     /// The replies to the client's earlier requests.
@@ -181,15 +174,6 @@ pub(super) fn decide<'a>(
                 inner_error.map_or_else(|| Refusal::Denied(denial, denial.error(&user.rights)), Refusal::Invalid),
             );
         }
-        // A restricted user's script needs a log version in which the leader checks the script's permissions. A new
-        // cluster starts at log version 1, and soon switches to the latest one. That switch enables both these checks
-        // and databases other than 0, so the script waits for it just as `SELECT 1` does.
-        if server.cannot_restrict_script(client, spec, sent)
-            && client.awaits_databases_until.is_none()
-            && server.awaits_databases()
-        {
-            return Decision::Hold(Hold::Databases);
-        }
     }
     // If the memory for replies is used up, a long reply must fit into the client's share. `admit` checks that, but it
     // runs before parsing and cannot estimate the reply. So hold the request once, which stores the estimate in
@@ -199,10 +183,6 @@ pub(super) fn decide<'a>(
         && let Some(reply_bytes) = long_reply_bytes(client, sent, server)
     {
         return Decision::Hold(Hold::Memory { reply_bytes });
-    }
-    // In a new cluster, a request such as `SELECT 1` waits for the switch that enables more databases.
-    if client.awaits_databases_until.is_none() && server.must_await_databases(sent) {
-        return Decision::Hold(Hold::Databases);
     }
     if !request.has_caught_up
         && standalone::must_catch_up(client, sent, || server.is_leader())
@@ -219,12 +199,11 @@ pub(super) fn decide<'a>(
     if server.is_starting() && (client.is_standalone || spec.kind != Kind::Connection) {
         return Decision::Hold(Hold::Start);
     }
-    let spec = match server.verdict(client, spec, request.args, request.has_caught_up, now) {
-        Verdict::Run(spec) => spec,
-        Verdict::AwaitSwitch => return Decision::Hold(Hold::Switch),
+    match server.verdict(client, spec, request.args, request.has_caught_up, now) {
+        Verdict::Run => {}
         Verdict::CatchUp(_) if server.can_catch_up(client, now) => return Decision::Hold(Hold::CatchUp),
         Verdict::CatchUp(error) | Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
-    };
+    }
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::KEY_ACCESS_FORBIDDEN));
     }
@@ -306,10 +285,6 @@ enum Awaited {
     /// This member must first finish its startup, or catch up far enough to serve the standalone port or a `READONLY`
     /// client.
     CatchingUp,
-    /// The switch of a new cluster to a log version with several databases.
-    Databases,
-    /// The switch to a later log version.
-    Switch,
     /// Memory for replies, which is freed when this client or others read their replies.
     Memory,
     /// The number or size of unanswered requests must fall below the limit for this client, or for the whole member.
@@ -336,10 +311,6 @@ fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Optio
         || client.awaits_start && server.is_starting()
     {
         Some(Awaited::CatchingUp)
-    } else if client.awaits_databases_until.is_some_and(|until| now < until) && server.awaits_databases() {
-        Some(Awaited::Databases)
-    } else if client.awaits_switch && server.is_switching() {
-        Some(Awaited::Switch)
     } else if load.is_full(server) && load.own_bytes + client.wanted_bytes >= share(server) {
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING.get()

@@ -10,11 +10,10 @@
 //!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
 //! - A *catch-up read* is a dummy read that the server submits as a barrier. Once it is answered, this member has
 //!   applied every entry that was committed before the read.
-//! - A *restricted user* is a user from `--users-file` who may not use all commands, keys and channels.
 
 use super::client::Client;
+use super::commands::submitting;
 use super::commands::versions::{self, Verdict};
-use super::commands::{databases, submitting};
 use super::shared::Shared;
 use crate::member::forwarding::Availability;
 use crate::member::peers::split_brain::ServingState;
@@ -30,8 +29,6 @@ pub(super) trait Facts {
     /// second, in case another server reports that the voter's data is outdated.
     fn is_starting(&self) -> bool;
     fn is_leader(&self) -> bool;
-    /// Whether this leader has proposed a switch to a later log version, and has not applied it yet.
-    fn is_switching(&self) -> bool;
     /// Whether the member takes requests from the standalone port.
     fn serves_standalone(&self) -> bool;
     /// Whether the member is too far behind for the reads of a client that has sent `READONLY`.
@@ -40,21 +37,13 @@ pub(super) trait Facts {
     fn can_catch_up(&self, client: &Client, now: Time) -> bool;
     /// Whether the member has capacity for more requests.
     fn has_room(&self) -> bool;
-    /// Whether this is a new cluster that may soon switch to a log version with several databases.
-    fn awaits_databases(&self) -> bool;
-    /// Whether this is a [new cluster](Self::awaits_databases), and the request needs the later log version, as
-    /// `SELECT 1` does.
-    fn must_await_databases(&self, args: &[&[u8]]) -> bool;
     /// The memory limit for the replies to all clients, in bytes.
     fn max_buffer_bytes(&self) -> usize;
     fn client_count(&self) -> usize;
     /// The estimated length of the reply to a read or write.
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
-    /// Whether the request is a script from a restricted user, and the current log version cannot enforce permissions
-    /// inside scripts yet.
-    fn cannot_restrict_script(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool;
     /// Whether the current log version allows a request to run. See [`versions::check`].
-    fn verdict(&self, client: &Client, spec: &'static Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict;
+    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict;
 }
 
 impl Facts for Shared {
@@ -66,11 +55,6 @@ impl Facts for Shared {
     #[inline]
     fn is_leader(&self) -> bool {
         self.member().is_leader()
-    }
-
-    #[inline]
-    fn is_switching(&self) -> bool {
-        self.member().is_switching()
     }
 
     #[inline]
@@ -94,16 +78,6 @@ impl Facts for Shared {
     }
 
     #[inline]
-    fn awaits_databases(&self) -> bool {
-        databases::are_awaited(self)
-    }
-
-    #[inline]
-    fn must_await_databases(&self, args: &[&[u8]]) -> bool {
-        databases::selects_awaited(args, self)
-    }
-
-    #[inline]
     fn max_buffer_bytes(&self) -> usize {
         self.reply_budget()
     }
@@ -119,12 +93,7 @@ impl Facts for Shared {
     }
 
     #[inline]
-    fn cannot_restrict_script(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool {
-        versions::cannot_restrict_script(client, spec, args, self)
-    }
-
-    #[inline]
-    fn verdict(&self, client: &Client, spec: &'static Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict {
+    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict {
         versions::check(client, spec, args, has_caught_up, self, now)
     }
 }

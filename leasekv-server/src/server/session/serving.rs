@@ -41,10 +41,6 @@ pub use super::commands::submitting::refusal;
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long `SELECT` waits for a new cluster to enable databases other than 0, which happens once all members have
-/// connected. Waiting is safer than an error, because some clients ignore the error and continue in database 0.
-const DATABASES_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// If one read from the socket returns at least this many bytes, the client is probably still sending a pipeline.
 const LONG_READ_BYTES: usize = 4 << 10;
 
@@ -189,9 +185,7 @@ fn note_command(client: &mut Client, request: &Request<'_>, now: Time) {
 fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &mut Shared, now: Time) {
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
-        Hold::Databases => caller.client.awaits_databases_until = Some(now + DATABASES_TIMEOUT),
         Hold::Start => caller.client.awaits_start = true,
-        Hold::Switch => caller.client.awaits_switch = true,
         // The catch-up read would overtake the client's queued expensive read, so wait for that reply first.
         Hold::CatchUp if caller.client.awaits_expensive_read() => caller.client.must_drain = true,
         Hold::CatchUp => {

@@ -20,6 +20,7 @@ use super::read_only::ReadOnly;
 use crate::member::peers::{INITIAL_MEMBERS, Metadata};
 use crate::member::{self, Member};
 use crate::redis::Keyspace;
+use crate::redis::LogVersion;
 use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::settings::Settings;
 use leasekv::disk::history::{History, Logged};
@@ -70,15 +71,40 @@ pub(crate) fn check_empty(settings: &Settings) -> Result<(), Fatal> {
 /// have data.
 pub(crate) fn rescue_advice(data: &Path) -> Option<String> {
     let history = data.join(HISTORY);
+    (history.is_dir() && has_data(&history)).then(|| {
+        let (history, data) = (history.display(), data.display());
+        format!("{history} still has data: save its keys with `leasekv-server --data {data} --dump --until now > rescued.resp`")
+    })
+}
+
+/// Whether a folder has a snapshot or a log entry, or cannot be read.
+fn has_data(folder: &Path) -> bool {
     let find_entry = |logged: Logged<'_>| match logged {
         Logged::Entry(_) | Logged::Flaw(_) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     };
     let is_empty = |it: History| it.snapshots().next().is_none() && it.read_log(0, find_entry).is_continue();
-    (history.is_dir() && !History::list(vec![history.clone()]).is_ok_and(is_empty)).then(|| {
-        let (history, data) = (history.display(), data.display());
-        format!("{history} still has data: save its keys with `leasekv-server --data {data} --dump --until now > rescued.resp`")
-    })
+    !History::list(vec![folder.to_owned()]).is_ok_and(is_empty)
+}
+
+/// Refuses `--hold-version` for data in a log version that is no longer served. The first leader would switch that log, and
+/// so end the downgrade that the option promises. This check writes nothing.
+pub(crate) fn check_held_format(settings: &Settings) -> Result<(), Fatal> {
+    if !settings.holds_version || !exists(settings) {
+        return Ok(());
+    }
+    let format = header::read_format(ReadOnly(&settings.data))?;
+    if format >= LogVersion::OLDEST_SERVED.disk_format() || !has_data(&settings.data) {
+        return Ok(());
+    }
+    Err(format!(
+        "--data {}: --hold-version cannot keep disk format {format}, because this release serves only log version {} and later. \
+         Finish the format upgrade first: run all members on 0.11.0 without --hold-version. Or remove that option here, which \
+         ends the way back to releases before 0.11.0",
+        settings.data.display(),
+        LogVersion::OLDEST_SERVED
+    )
+    .into())
 }
 
 /// Adds the [`rescue_advice`], if there is any, to an error message.
@@ -206,7 +232,7 @@ impl Identity {
         {
             return Err(format!(
                 "{} has not stored its members' addresses yet, and --members does not give the IDs of its first start. Keep \
-                 the options of that start until all members have run together without --hold-version",
+                 the options of that start until the member has been ready",
                 settings.data.display()
             ));
         }

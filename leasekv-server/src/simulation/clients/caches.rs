@@ -9,8 +9,6 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::connection::{ConnectionId, Manner, Owner, Port, Request, is_invalidation, is_refusal, words};
-use crate::redis::LogVersion;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::simulation::SECOND;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
@@ -102,10 +100,9 @@ impl Cache {
         self.check(cluster, id);
         let mut pipeline: Vec<Request> = Vec::new();
         for _ in 0..cluster.rng.random_range(1..4) {
-            let version = LogVersion::new(cluster.version(cluster.connections[id].member));
             let (prefix, reads, reads_that_write, writes) = match cluster.rng.random_bool(0.3) {
-                true if version.has_field_ttls() => (HASH, HASH_READS, HASH_READS_THAT_WRITE, HASH_WRITES),
-                _ => ("cached", READS, READS_THAT_WRITE, WRITES),
+                true => (HASH, HASH_READS, HASH_READS_THAT_WRITE, HASH_WRITES),
+                false => ("cached", READS, READS_THAT_WRITE, WRITES),
             };
             let (key, value) =
                 (format!("{prefix}{}", cluster.rng.random_range(0..KEYS)), format!("v{}", cluster.next_number()));
@@ -138,7 +135,7 @@ impl Cache {
             1 => (cluster.ready_member(), Port::Listen, true),
             _ => (cluster.ready_member(), Port::Standalone, false),
         };
-        if cluster.version(member) < OUTCOME_VERSION {
+        if !cluster.has_switched(member) {
             return;
         }
         let tracking =

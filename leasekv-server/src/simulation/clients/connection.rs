@@ -10,7 +10,6 @@ use mio::{Interest, Token};
 use rand::RngExt;
 
 use super::transcript::Transcript;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::{Kind, find};
 use crate::simulation::cluster::{Cluster, LISTEN_PORT, STANDALONE_PORT};
 use crate::simulation::coverage::Case;
@@ -119,8 +118,6 @@ pub(crate) struct Connection {
     /// The [life](crate::simulation::machine::Machine::life) of the server.
     pub(crate) life: u64,
     pub(crate) opened_at: Duration,
-    /// Whether it was opened before the member's switch to log version 5.
-    pub(crate) is_early: bool,
     pub(crate) is_readonly: bool,
     has_subscribed: bool,
     /// Whether it has asked for invalidations.
@@ -294,7 +291,6 @@ impl Cluster {
             port,
             life: self.machines[member].life,
             opened_at: self.now,
-            is_early: self.version(member) < OUTCOME_VERSION,
             is_readonly: false,
             has_subscribed: false,
             has_tracked: false,
@@ -432,7 +428,7 @@ impl Cluster {
                 Some(_) => {}
                 None => wrong = Some(reply.clone()),
             }
-            if is_standalone && !connection.is_early && is_refusal(&reply) {
+            if is_standalone && is_refusal(&reply) {
                 wrong = Some(reply.clone());
             }
             // The member may have begun its next script while this reply was on its way.

@@ -41,7 +41,6 @@ use super::system::network::{address, host_of};
 use super::system::with_network;
 use super::world::Plan;
 use super::{SECOND, pick};
-use crate::redis::keyspace::clock::FIRST_VERSION;
 use connection::{Connection, ConnectionId, Manner, Owner, Port, Request, is_refusal, request};
 use habits::{Habits, Role, Work};
 use leasekv::consensus::Term;
@@ -339,14 +338,13 @@ impl Clients {
         let client = &mut self.all[number];
         let is_behind_others = cluster.connections[connection].is_waiting();
         let member = cluster.connections[connection].member;
-        let version = cluster.version(member);
         let term = cluster.leader_term(member);
         client.leader_term = term.filter(|_| !is_behind_others || term == client.leader_term);
         // The transaction comes first, because any other would end the watch.
         if let Some(length) = client.watched.take() {
             client.add_transaction(vec![request(&["RPUSH", WATCHED_LIST, &length])], PendingRequest::PushLength);
         }
-        let may_watch = !client.is_readonly && version > FIRST_VERSION && client.pipeline.is_empty();
+        let may_watch = !client.is_readonly && client.pipeline.is_empty();
         let must_watch = may_watch && cluster.rng.random_bool(self.habits.watching);
         let length = match cluster.rng.random_range(0..200) {
             _ if cluster.plan.is_quiet => 1,
@@ -357,15 +355,14 @@ impl Clients {
             // The checks after the faults wait for a write.
             let must_write = position == 0 && cluster.is_calm && cluster.now > self.written_at + SECOND;
             let work = if must_write { Work::Set } else { pick(&self.habits.work, &mut cluster.rng) };
-            self.add_request(cluster, number, version, work);
+            self.add_request(cluster, number, work);
         }
         let client = &mut self.all[number];
         if let Some(scripts) = &mut self.scripts
-            && version > FIRST_VERSION
             && !client.is_readonly
             && cluster.rng.random_bool(0.2)
         {
-            scripts.add_requests(client, version, cluster.next_number(), &mut cluster.rng);
+            scripts.add_requests(client, cluster.next_number(), &mut cluster.rng);
         }
         if must_watch {
             client.add(request(&["WATCH", WATCHED_LIST]), PendingRequest::Preparation);
@@ -390,10 +387,8 @@ impl Clients {
         }
     }
 
-    /// Adds a request for a member with this log `version`. Transactions and scripts need the second one.
-    fn add_request(&mut self, cluster: &mut Cluster, client: usize, version: u32, work: Work) {
-        let has_transactions = version > FIRST_VERSION;
-        if self.has_locks && has_transactions && locks::add_request(&mut self.all[client], cluster) {
+    fn add_request(&mut self, cluster: &mut Cluster, client: usize, work: Work) {
+        if self.has_locks && locks::add_request(&mut self.all[client], cluster) {
             return;
         }
         let key = cluster.rng.random_range(0..KEYS);
@@ -424,7 +419,7 @@ impl Clients {
                 let get = client.operation(Kind::Get, key, now);
                 client.add(request(&["GET", &get.key]), PendingRequest::Register(get));
             }
-            _ if key == 0 && has_transactions => {
+            _ if key == 0 => {
                 let element = client.unique_string();
                 let pushes = [PAIR.0, PAIR.1].map(|list| request(&["RPUSH", list, &element]));
                 client.add_transaction(pushes.into(), PendingRequest::Push { list: PAIR.0.to_owned(), element });

@@ -12,9 +12,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::connection::{Request, request};
 use super::libraries::{Libraries, Step};
 use super::{CLIENTS, Client, PendingRequest};
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::redis::Keyspace;
 use crate::redis::script::sha1;
-use crate::redis::{Keyspace, LogVersion};
 use crate::simulation::coverage::{Case, Coverage};
 use crate::simulation::judge::read;
 
@@ -23,12 +22,10 @@ use crate::simulation::judge::read;
 ///
 /// A large string and a hash also count those elements. A trial undoes their changes one by one, and not as a whole.
 const MARK: &str = "
-    local name, copies, uses_addresses = ARGV[1], ARGV[2], ARGV[3] == 'true'
+    local name, copies = ARGV[1], ARGV[2]
     local seen = {math.random(), unpack(redis.call('TIME'))}
-    if uses_addresses then
-        for key, number in pairs({[{}] = 1, [{}] = 2, [{}] = 3}) do
-            seen[#seen + 1] = tostring(key) .. number
-        end
+    for key, number in pairs({[{}] = 1, [{}] = 2, [{}] = 3}) do
+        seen[#seen + 1] = tostring(key) .. number
     end
     local mark = redis.sha1hex(table.concat(seen))
     local count = redis.call('SCARD', 'pool') + redis.call('SCARD', 'taken')
@@ -111,25 +108,17 @@ fn with_token(token: &str, inner: Request) -> Request {
 }
 
 impl Scripts {
-    /// Adds a few requests to a pipeline for a member with this log `version`. `unique` is a new number.
-    pub(crate) fn add_requests(
-        &mut self,
-        client: &mut Client,
-        version: u32,
-        unique: u64,
-        rng: &mut Xoshiro256PlusPlus,
-    ) {
-        let has_trials = version >= OUTCOME_VERSION;
-        let has_functions = LogVersion::new(version) >= LogVersion::REDIS_7_4;
-        if has_functions && rng.random_bool(0.5) {
+    /// Adds a few requests to a pipeline. `unique` is a new number.
+    pub(crate) fn add_requests(&mut self, client: &mut Client, unique: u64, rng: &mut Xoshiro256PlusPlus) {
+        if rng.random_bool(0.5) {
             let (request, step) = self.libraries.next_request(MARK, rng);
             client.add(request, PendingRequest::Script(Expected::Library(step)));
         }
-        let (token, abilities) = (format!("token{unique}"), (has_trials, has_functions));
-        let requests = match rng.random_range(0..if has_trials { 20 } else { 14 }) {
-            0..8 => vec![self.mark(None, abilities, rng)],
-            8..12 => vec![self.mark(Some(&token), abilities, rng)],
-            12..14 => self.repeat(abilities, rng).into_iter().collect(),
+        let token = format!("token{unique}");
+        let requests = match rng.random_range(0..20) {
+            0..8 => vec![self.mark(None, rng)],
+            8..12 => vec![self.mark(Some(&token), rng)],
+            12..14 => self.repeat(rng).into_iter().collect(),
             14 => {
                 let text = format!("{MARK} -- {unique}");
                 vec![
@@ -145,7 +134,7 @@ impl Scripts {
                 // The token must still be free for the second script.
                 let (script, limit) = excessive_script(rng);
                 let first = (with_token(&token, script), Expected::Limit(limit));
-                let second = self.mark(Some(&token), abilities, rng);
+                let second = self.mark(Some(&token), rng);
                 // A repetition could overtake both, and take the token.
                 self.markings.last_mut().expect("it was added").may_repeat = false;
                 vec![first, second]
@@ -154,9 +143,7 @@ impl Scripts {
                 client.add(request(&["WATCH", UNDONE]), PendingRequest::Script(Expected::Start));
                 if kind > 17 {
                     let (mut commands, limit) = excessive_transaction(rng);
-                    if has_functions {
-                        commands.insert(0, request(&["FUNCTION", "FLUSH"]));
-                    }
+                    commands.insert(0, request(&["FUNCTION", "FLUSH"]));
                     return client.add_transaction(commands, PendingRequest::Script(Expected::Limit(limit)));
                 }
                 // A script's undone writes leave the watch intact.
@@ -168,26 +155,19 @@ impl Scripts {
         requests.into_iter().for_each(|(request, expected)| client.add(request, PendingRequest::Script(expected)));
     }
 
-    fn mark(
-        &mut self,
-        token: Option<&str>,
-        (has_trials, has_functions): (bool, bool),
-        rng: &mut Xoshiro256PlusPlus,
-    ) -> (Request, Expected) {
+    fn mark(&mut self, token: Option<&str>, rng: &mut Xoshiro256PlusPlus) -> (Request, Expected) {
         let (number, copies) = (self.markings.len(), rng.random_range(1..20_usize));
-        let mut call = match has_trials && !self.loaded.is_empty() && rng.random() {
+        let mut call = match !self.loaded.is_empty() && rng.random() {
             true => {
                 let text = &self.loaded[rng.random_range(0..self.loaded.len())];
                 request(&["EVALSHA", &sha1(text.as_bytes())])
             }
             false => request(&["EVAL", MARK]),
         };
-        if let Some(function) = self.libraries.lasting_function(rng).filter(|_| has_functions && rng.random()) {
+        if let Some(function) = self.libraries.lasting_function(rng).filter(|_| rng.random()) {
             call = request(&["FCALL", &function]);
         }
-        // In older log versions each member runs the script, so it must not depend on addresses.
-        let (list, uses_addresses) = (list_name(number), has_trials.to_string());
-        call.extend(request(&["0", &list, &copies.to_string(), &uses_addresses]));
+        call.extend(request(&["0", &list_name(number), &copies.to_string()]));
         if let Some(token) = token {
             call = with_token(token, call);
         }
@@ -202,16 +182,10 @@ impl Scripts {
     }
 
     /// Repeats a recent script if it has a token.
-    fn repeat(
-        &mut self,
-        (has_trials, has_functions): (bool, bool),
-        rng: &mut Xoshiro256PlusPlus,
-    ) -> Option<(Request, Expected)> {
+    fn repeat(&mut self, rng: &mut Xoshiro256PlusPlus) -> Option<(Request, Expected)> {
         let number = self.markings.len().checked_sub(rng.random_range(1..20))?;
         let marking = &mut self.markings[number];
-        let needs_trial = marking.request.last().is_some_and(|it| it == b"true");
-        let needs_functions = marking.request.iter().any(|it| it == b"FCALL");
-        if !marking.may_repeat || needs_trial && !has_trials || needs_functions && !has_functions {
+        if !marking.may_repeat {
             return None;
         }
         marking.attempts += 1;

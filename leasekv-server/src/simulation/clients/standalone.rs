@@ -8,7 +8,6 @@ use super::connection::{ConnectionId, Port, request};
 use super::{Client, PendingRequest};
 use crate::member::forwarding::Availability;
 use crate::redis::Keyspace;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::simulation::SECOND;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::judge::read;
@@ -42,7 +41,7 @@ pub(crate) struct Doings {
 /// Adds further requests to the end of a standalone client's pipeline.
 pub(crate) fn add_requests(client: &mut Client, cluster: &mut Cluster, id: ConnectionId) {
     let connection = &cluster.connections[id];
-    if connection.port != Port::Standalone || cluster.version(connection.member) < OUTCOME_VERSION {
+    if connection.port != Port::Standalone {
         return;
     }
     let (counter, mut all) = (format!("count{}", id.0), Vec::new());

@@ -10,7 +10,6 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 
 use super::connection::{ConnectionId, Manner, Owner, Port, Request, is_refusal, words};
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
 use crate::simulation::event::Event;
@@ -155,7 +154,7 @@ impl Twins {
             true => (cluster.leader(), Port::Listen),
             false => (cluster.ready_member(), Port::Standalone),
         };
-        if cluster.version(member) < OUTCOME_VERSION {
+        if !cluster.has_switched(member) {
             return self.schedule(cluster, 200);
         }
         let (lines, answered) = random_lines(&mut cluster.rng);

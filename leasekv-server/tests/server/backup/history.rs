@@ -245,8 +245,4 @@ fn an_option_refuses_flushes_in_every_form() {
         caller.expect_error(PLAIN, "MULTI; FLUSHALL; EXEC", "EXECABORT", "");
         caller.expect(PLAIN, "EXISTS k", ":1");
     });
-    let held = Cluster::with_data(1, &["--refuse-flush", "--hold-version"]);
-    let mut client = held.client(0);
-    let sha1 = client.submit(&["SCRIPT", "LOAD", "return redis.call('flushall')"]).text();
-    client.submit(&["EVALSHA", &sha1, "0"]).assert_contains("--refuse-flush");
 }

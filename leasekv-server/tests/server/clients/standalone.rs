@@ -323,16 +323,6 @@ fn a_member_without_a_leader_closes_its_port_until_it_has_one() {
 }
 
 #[test]
-fn before_the_switch_of_the_version_only_the_leader_accepts_connections() {
-    let cluster = Cluster::start(3, &[STANDALONE, "--hold-version"]);
-    let leader = cluster.leader();
-    assert_eq!(cluster.standalone_client(leader).submit(&["INCR", "n"]), Value::Integer(1));
-    let follower = cluster.standalone_address((leader + 1) % 3);
-    assert_matches!(Client::connect(follower).and_then(|mut client| client.try_submit(&["PING"])), Err(_));
-    wait_until("connections are refused", || TcpStream::connect(follower).err());
-}
-
-#[test]
 fn the_port_takes_two_passwords_of_its_own_and_reloads_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let [members, own] = ["members", "own"].map(|name| directory.path().join(name).display().to_string());

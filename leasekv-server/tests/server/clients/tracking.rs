@@ -330,15 +330,6 @@ fn a_client_that_does_not_read_its_invalidations_is_disconnected() {
 }
 
 #[test]
-fn tracking_needs_no_new_log_version() {
-    let cluster = Cluster::with_data(1, &["--hold-version"]);
-    let (cache, writer) = (&mut tracker(cluster.client(0), ""), &mut cluster.client(0));
-    submit(cache, "GET first");
-    submit(writer, "DEL first");
-    assert_eq!(pushes(cache), [invalidation(&["first"])]);
-}
-
-#[test]
 fn reads_between_the_writes_and_the_settings_of_a_transaction_are_tracked() {
     let cluster = Cluster::with_data(1, &[]);
     for lines in [

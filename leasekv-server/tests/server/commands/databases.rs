@@ -82,13 +82,6 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
-    // Check what happens if a dump is restored into a server that has only database 0 (`--hold-version` keeps it on the
-    // old data format). The `SELECT`s for databases 1, 7 and 15 fail, so all keys land in database 0. Where key names
-    // clash, the value from the original database 0 wins, because it comes last in the dump.
-    let other = Cluster::start(1, &["--hold-version"]);
-    let mut client = other.client(0);
-    assert_eq!(restore(&mut client, &cluster.dump(0)), 3);
-    assert_eq!(client.submit(&["GET", "own"]), Value::bulk("0"));
 }
 
 #[test]
@@ -124,48 +117,6 @@ fn a_connection_keeps_its_database_until_it_is_reset() {
     assert!(list.contains(" db=3 ") && list.contains(" db=0 "), "{list}");
     client.submit(&["RESET"]);
     assert_eq!(database(&mut client), "db=0");
-}
-
-#[test]
-fn there_is_one_database_where_others_could_not_be_read() {
-    let error = |text: &str| Value::Error(text.to_owned());
-    let databases = |client: &mut Client| match client.submit(&["CONFIG", "GET", "databases"]) {
-        Value::List(pair) => pair[1].text(),
-        other => panic!("{other:?}"),
-    };
-    let cluster = Cluster::start(3, &["--hold-version"]);
-    let mut client = cluster.leader_client();
-    let refused = error("ERR SELECT is not allowed in cluster mode");
-    assert_eq!(client.submit(&["SELECT", "1"]), refused);
-    // Some libraries go on after the refusal. They must not empty database 0.
-    assert_eq!(client.submit(&["SET", "job", "1"]), Value::ok());
-    for flush in [&["FLUSHDB"][..], &["FLUSHALL"], &["ONCE", "t", "FLUSHDB"], &["EVAL", "redis.call('flushdb')", "0"]] {
-        let reply = client.submit(flush).text();
-        assert!(reply.contains("SELECT was refused"), "{flush:?}: {reply}");
-    }
-    assert_eq!(client.submit(&["DBSIZE"]), Value::Integer(1));
-    select(&mut client, 0);
-    assert_eq!(client.submit(&["FLUSHDB"]), Value::ok());
-    assert_eq!(databases(&mut client), "1");
-
-    let mut single = Cluster::start(1, &["--hold-version"]);
-    let mut client = single.client(0);
-    let refused = error("ERR there is only database 0 as long as the server runs with --hold-version");
-    assert_eq!(client.submit(&["SELECT", "1"]), refused);
-    assert_eq!(client.submit(&["SET", "a", "0"]), Value::ok());
-    assert_eq!(databases(&mut client), "1");
-    // Without `--hold-version`, the server upgrades its data format and offers all databases. The upgrade is permanent:
-    // passing the option again must not hide any database.
-    for options in [&[][..], &["--hold-version"]] {
-        single.set_options(options);
-        assert!(single.terminate(0).success());
-        single.restart(0);
-        let mut client = single.client(0);
-        select(&mut client, 1);
-        client.submit(&["INCR", "a"]);
-        assert_eq!(databases(&mut client), "16");
-        assert_eq!(sizes(&mut client), ["db0:keys=1", "db1:keys=1"]);
-    }
 }
 
 #[test]

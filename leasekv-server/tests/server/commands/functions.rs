@@ -137,13 +137,3 @@ fn backups_and_the_history_have_the_libraries() {
         assert_eq!(client.submit(ADD), Value::Integer(2));
     }
 }
-
-#[test]
-fn only_function_flush_works_before_the_switch() {
-    let cluster = Cluster::start(1, &["--hold-version"]);
-    let mut client = cluster.leader_client();
-    for reply in pipeline(&mut client, &[LOAD, ADD, PEEK, &["FUNCTION", "LIST"], &["FUNCTION", "DELETE", "a"]]) {
-        assert!(reply.text().contains("needs an upgrade"), "{reply:?}");
-    }
-    assert_eq!(pipeline(&mut client, &[&["FUNCTION", "FLUSH"], &["SET", "a", "1"]]), [Value::ok(), Value::ok()]);
-}

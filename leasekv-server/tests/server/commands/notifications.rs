@@ -97,12 +97,6 @@ fn a_member_that_skips_entries_closes_its_subscribers_and_learns_the_setting() {
 }
 
 #[test]
-fn a_cluster_in_an_old_format_refuses_the_setting_and_says_why() {
-    let cluster = Cluster::start(1, &["--hold-version"]);
-    cluster.client(0).submit(&["CONFIG", "SET", SETTING, "KEA"]).assert_contains("--hold-version");
-}
-
-#[test]
 fn shard_channels_reach_all_members_and_are_apart_from_ordinary_ones() {
     let cluster = Cluster::with_data(3, &[STANDALONE]);
     let [mut sharded, mut ordinary, mut publisher] = [0, 1, 2].map(|position| cluster.standalone_client(position));

@@ -175,20 +175,6 @@ fn wide_and_deep_values_pass_between_lua_and_replies() {
     }
 }
 
-/// With `--hold-version`, the log must stay readable by the previous release, which has no scripting. So EVAL is
-/// refused.
-#[test]
-fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release() {
-    let cluster = Cluster::start(1, &["--hold-version"]);
-    let mut client = cluster.leader_client();
-    let reply = client.submit(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "a"]);
-    let expected = "ERR 'eval' needs an upgrade of all members, and none may run with --hold-version";
-    assert_eq!(reply, Value::Error(expected.to_owned()));
-    assert_eq!(client.submit(&["EXISTS", "a"]), Value::Integer(0));
-    let wide = "local all = {} for i = 1, 600 do all[i] = {1} end return all";
-    assert_eq!(client.submit(&["EVAL_RO", wide, "0"]).into_list(), vec![Value::List(vec![Value::Integer(1)]); 600]);
-}
-
 #[test]
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);

@@ -57,14 +57,6 @@ fn keys_searches_a_large_database() {
 }
 
 #[test]
-fn keys_is_still_refused_where_all_members_run_scripts() {
-    let cluster = Cluster::start(1, &["--hold-version"]);
-    fill(&cluster);
-    let refusal = "ERR KEYS looks at all keys at once, and there are more than 100000: use SCAN";
-    assert_eq!(cluster.submit_with_retries(&["KEYS", "cache:*"]).text(), refusal);
-}
-
-#[test]
 fn a_library_stays_loaded_although_it_or_an_argument_is_large() {
     let cluster = Cluster::start(1, LONG_REQUESTS);
     let mut client = cluster.patient_client();

@@ -183,16 +183,6 @@ fn watches_have_limits() {
 }
 
 #[test]
-fn every_watch_gets_an_error_before_an_upgrade_has_ended() {
-    let cluster = Cluster::start(1, &["--hold-version"]);
-    let mut client = cluster.leader_client();
-    let refused = "ERR 'watch' needs an upgrade of all members, and none may run with --hold-version";
-    for _ in 0..2 {
-        assert_eq!(client.submit(&["WATCH", "a"]), error(refused));
-    }
-}
-
-#[test]
 fn followers_redirect_transactions_and_run_reads_if_asked() {
     let cluster = Cluster::start(3, &[]);
     cluster.submit_with_retries(&["SET", "a", "1"]);

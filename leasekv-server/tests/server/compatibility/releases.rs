@@ -9,8 +9,8 @@ use crate::addresses::free_addresses;
 use crate::backup::dump_at::{PROGRAM, dump, run_with_input};
 use crate::child;
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE};
-use crate::operator::{member_command, run_with_status};
+use crate::cluster::Cluster;
+use crate::operator::run_with_status;
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/releases");
 
@@ -22,14 +22,14 @@ pub(crate) fn emulation() -> Option<String> {
 impl Cluster {
     /// Starts servers on directories from an archive. `names` has the directory of each server, or "" for one that is
     /// not started. A single server keeps the ID that its directory has.
-    fn from_archive(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
+    pub(crate) fn from_archive(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
         let mut cluster = Cluster::unpacked(archive, names, options);
-        (0..names.len()).filter(|position| !names[*position].is_empty()).for_each(|position| cluster.restart(position));
+        (0..names.len()).filter(|it| !names[*it].is_empty()).for_each(|position| cluster.restart(position));
         cluster
     }
 
     /// Like [`from_archive`](Self::from_archive), but starts no server.
-    fn unpacked(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
+    pub(crate) fn unpacked(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
         let mut cluster = Cluster::launch(0, options, None);
         cluster.set_shell_prelude(&emulation().unwrap_or_default());
         let addresses = free_addresses(names.len());
@@ -54,21 +54,6 @@ impl Cluster {
     /// tail, the second has all committed entries, and the third needs a snapshot.
     pub(crate) fn stopped_at_version(version: u32, options: &[&str]) -> Cluster {
         Cluster::unpacked(&format!("0.11.0/version-{version}.tar.xz"), &["1", "2", "3"], options)
-    }
-
-    /// Starts the single server that 0.1.0-late has left, and holds it in that release's format. Servers that join it are
-    /// held, too.
-    pub(crate) fn held_at_version_4() -> Cluster {
-        let cluster = Cluster::from_archive("0.1.0-late/directories.tar.xz", &["9"], &["--hold-version"]);
-        cluster.submit_with_retries(&["SET", "first", "kept"]);
-        cluster
-    }
-
-    /// The same for 0.2.0. The server and one more have a standalone port.
-    pub(crate) fn held_at_version_5() -> Cluster {
-        let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["9"], &["--hold-version", STANDALONE]);
-        cluster.submit_with_retries(&["SET", "first", "kept"]);
-        cluster
     }
 
     /// The format in the header of a server's directory.
@@ -385,24 +370,11 @@ fn a_single_server_of_0_4_0_keeps_its_contents_also_through_a_backup() {
 }
 
 #[test]
-fn a_held_cluster_keeps_the_format_and_the_count_of_memory_of_0_4_0_until_it_switches() {
-    let used_memory = |cluster: &Cluster| {
-        let info = cluster.client(1).submit(&["INFO", "memory"]).text();
-        info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse::<u64>().ok()).expect("a number")
-    };
-    let mut cluster = Cluster::from_archive("0.4.0/directories.tar.xz", &["single"], &["--hold-version"]);
+fn a_single_server_of_0_4_0_grows_with_its_contents() {
+    let mut cluster = Cluster::from_archive("0.4.0/directories.tar.xz", &["single"], &[]);
     cluster.submit_with_retries(&["SET", "first", "kept"]);
-    // One member with the option is enough.
-    cluster.set_options(&[]);
-    cluster.grow(&["--hold-version"]);
+    cluster.grow(&[]);
     assert_contents_of_0_4_0(&cluster);
-    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [7; 2]);
-    let before = used_memory(&cluster);
-
-    assert!(cluster.terminate(0).success());
-    cluster.restart(0);
-    (0..2).for_each(|position| cluster.await_log(position, "contents have version 8"));
-    assert!(used_memory(&cluster) < before);
     assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [9; 2]);
     // Now the logs have entries of both versions.
     (0..2).for_each(|position| cluster.kill(position));
@@ -449,23 +421,6 @@ fn a_single_server_of_0_1_0_late_keeps_its_keys() {
     cluster.kill(0);
     cluster.restart(0);
     assert_keys_of_0_1_0_late(&cluster, "single", &["0", "3"]);
-}
-
-#[test]
-fn a_held_cluster_keeps_its_format_while_members_change() {
-    let mut cluster = Cluster::held_at_version_4();
-    // One member with the option is enough.
-    cluster.set_options(&[]);
-    for _ in 0..2 {
-        cluster.grow(&["--hold-version"]);
-    }
-    let script = "return redis.call('HSET', 'first', 'a', 1)";
-    cluster.submit_with_retries(&["DEL", "first"]);
-    assert_eq!(cluster.submit_with_retries(&["EVAL", script, "0"]), Value::Integer(1));
-    assert_keys_of_0_1_0_late(&cluster, "single", &["0", "3"]);
-    (0..3).for_each(|position| cluster.kill(position));
-    run_with_status(member_command("recover").arg("--data").arg(cluster.data_dir(2)), 0);
-    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [5; 3]);
 }
 
 /// The keys that 0.1.0-early has stored for a tag, with their values and the Unix times in milliseconds at which they end.

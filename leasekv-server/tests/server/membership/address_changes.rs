@@ -23,9 +23,8 @@ fn the_stored_members_count_if_peers_is_stale_or_missing() {
 
 #[test]
 fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
-    let mut cluster = Cluster::with_data(3, &["--hold-version"]).with_peers();
-    cluster.set_options(&[]);
-    restart_all(&mut cluster);
+    let mut cluster = Cluster::from_archive("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[]).with_peers();
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
     for position in 0..3 {
         cluster.await_log(position, "contents have version 8");
     }

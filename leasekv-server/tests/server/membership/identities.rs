@@ -23,38 +23,36 @@ fn await_readiness(http: SocketAddr, expected: &str) {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_machine_of_the_former_cluster_is_refused_and_stops_nobody() {
-    for options in [&[][..], &["--hold-version"]] {
-        let mut cluster = Cluster::with_data(3, options);
-        // Give the former cluster the higher term and the longer log.
-        cluster.run_member("transfer");
-        cluster.run_member("transfer");
-        let third = cluster.data_dir(2);
-        let (former, present) = (third.with_extension("former"), third.with_extension("present"));
-        (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
-        fs::rename(&third, &former).expect("one file system");
-        (0..2).for_each(|it| fs::remove_dir_all(cluster.data_dir(it)).expect("a directory"));
-        (0..3).for_each(|position| cluster.restart(position));
-        cluster.submit_with_retries(&["SET", "first", "kept"]);
-        cluster.assert_works();
+    let mut cluster = Cluster::with_data(3, &[]);
+    // Give the former cluster the higher term and the longer log.
+    cluster.run_member("transfer");
+    cluster.run_member("transfer");
+    let third = cluster.data_dir(2);
+    let (former, present) = (third.with_extension("former"), third.with_extension("present"));
+    (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
+    fs::rename(&third, &former).expect("one file system");
+    (0..2).for_each(|it| fs::remove_dir_all(cluster.data_dir(it)).expect("a directory"));
+    (0..3).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
+    cluster.assert_works();
 
-        cluster.terminate(2);
-        fs::rename(&third, &present).expect("one file system");
-        fs::rename(&former, &third).expect("one file system");
-        cluster.restart(2);
-        cluster.await_log(2, "belongs to another cluster");
-        for position in 0..2 {
-            cluster.await_log(position, "belongs to another cluster");
-            cluster.terminate(position);
-            cluster.restart(position);
-            assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
-        }
-        cluster.terminate(2);
-        fs::rename(&third, &former).expect("one file system");
-        fs::rename(&present, &third).expect("one file system");
-        cluster.restart(2);
-        cluster.assert_works();
-        (0..3).for_each(|position| assert!(!cluster.log(position).contains("older copy")));
+    cluster.terminate(2);
+    fs::rename(&third, &present).expect("one file system");
+    fs::rename(&former, &third).expect("one file system");
+    cluster.restart(2);
+    cluster.await_log(2, "belongs to another cluster");
+    for position in 0..2 {
+        cluster.await_log(position, "belongs to another cluster");
+        cluster.terminate(position);
+        cluster.restart(position);
+        assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
     }
+    cluster.terminate(2);
+    fs::rename(&third, &former).expect("one file system");
+    fs::rename(&present, &third).expect("one file system");
+    cluster.restart(2);
+    cluster.assert_works();
+    (0..3).for_each(|position| assert!(!cluster.log(position).contains("older copy")));
 }
 
 #[test]
@@ -77,15 +75,9 @@ fn an_old_copy_that_runs_beside_the_member_leaves_it_in() {
 
 #[test]
 fn a_member_that_is_restarted_without_its_peers_does_not_lead_alone() {
-    let (mut cluster, peers) = (Cluster::launch(0, &["--cluster", "abc", "--hold-version"], None), free_addresses(3));
-    cluster.set_peers(&peers);
-    for address in &peers {
-        let position = cluster.add(*address);
-        cluster.restart(position);
-    }
-    cluster.submit_with_retries(&["SET", "first", "kept"]);
-    (0..3).for_each(|position| cluster.await_value(position, "first", "kept"));
-    cluster.terminate(1);
+    // The options define the voters until the log has a configuration. With `--cluster`, the header shows no mistake in them.
+    let mut cluster = Cluster::stopped_at_version(1, &["--cluster", "fee566864e3c64bf6dc6a06b9acbde95"]);
+    let peers = [0, 1, 2].map(|position| cluster.address(position));
     for wrong in [&[][..], &peers[..2]] {
         cluster.set_peers(wrong);
         cluster.spawn(1, &[]);
@@ -93,7 +85,8 @@ fn a_member_that_is_restarted_without_its_peers_does_not_lead_alone() {
     }
     cluster.await_log(1, "with the members 0001, 0002, 0003");
     cluster.set_peers(&peers);
-    cluster.restart(1);
+    (0..3).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
     cluster.assert_works();
 }
 

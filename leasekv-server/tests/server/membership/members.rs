@@ -276,21 +276,3 @@ fn mistakes_are_explained_and_change_nothing() {
     cluster.restart(2);
     cluster.assert_works();
 }
-
-#[test]
-fn members_change_only_after_all_working_ones_have_left_the_old_format() {
-    let mut cluster = Cluster::with_data(3, &["--hold-version"]);
-    cluster.set_options(&[]);
-    cluster.assert_cannot_join(&[], "upgrade it first");
-    cluster.kill(2);
-    for position in 0..2 {
-        cluster.assert_member_fails("remove 3", 1, "upgrade it first");
-        cluster.terminate(position);
-        cluster.restart(position);
-    }
-    cluster.join();
-    cluster.run_member("replace 3 4");
-    cluster.assert_works();
-    cluster.spawn(2, &[]);
-    cluster.assert_leaves(2);
-}

@@ -112,8 +112,8 @@ fn listed_members_found_no_second_cluster_after_a_power_cut() {
 }
 
 /// Prepares three servers with `--peers`, whose IDs are not in the order of their addresses.
-fn unsorted_peers(options: &[&str]) -> Cluster {
-    let (mut cluster, mut addresses) = (Cluster::launch(0, options, None), free_addresses(3));
+fn unsorted_peers() -> Cluster {
+    let (mut cluster, mut addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
     addresses.sort_by_key(ToString::to_string);
     addresses.rotate_left(1);
     cluster.set_peers(&addresses);
@@ -124,7 +124,7 @@ fn unsorted_peers(options: &[&str]) -> Cluster {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_changes_from_peers_to_members_one_at_a_time() {
-    let mut cluster = unsorted_peers(&[]);
+    let mut cluster = unsorted_peers();
     cluster.found();
     cluster.use_members(&[]);
     for position in 0..3 {
@@ -139,15 +139,13 @@ fn a_cluster_changes_from_peers_to_members_one_at_a_time() {
 
 #[test]
 fn the_change_to_members_is_refused_while_the_log_lacks_the_addresses() {
-    let mut cluster = unsorted_peers(&["--hold-version"]);
-    (0..3).for_each(|position| cluster.restart(position));
-    cluster.submit_with_retries(&["SET", "first", "kept"]);
-    cluster.assert_works();
-    cluster.terminate(0);
+    let mut cluster = Cluster::unpacked("0.11.0/version-1.tar.xz", &["1"; 3], &[]);
+    // `--members` gives the last address the ID 3.
+    let last = (0..3).max_by_key(|position| cluster.address(*position).to_string()).expect("three");
     cluster.use_members(&[]);
-    cluster.spawn(0, &[]);
-    assert_eq!(cluster.await_exit(0).code(), Some(2));
-    cluster.await_log(0, "Keep the options of that start");
+    cluster.spawn(last, &[]);
+    assert_eq!(cluster.await_exit(last).code(), Some(2));
+    cluster.await_log(last, "Keep the options of that start");
 }
 
 #[test]
@@ -169,22 +167,20 @@ fn peers_found_no_second_cluster_after_a_power_cut() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_survivors_data_can_be_kept_after_a_second_cluster_was_founded() {
-    for options in [&[][..], &["--hold-version"]] {
-        let mut cluster = Cluster::with_data(3, options).with_peers();
-        cluster.lose_the_majority();
-        (0..2).for_each(|position| cluster.restart(position));
-        cluster.found_with_a_stand_in();
-        cluster.submit_with_retries(&["SET", "first", "second"]);
-        cluster.restart(2);
-        cluster.await_log(2, "run `leasekv-server member recover` here");
-        (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
-        cluster.recover(2, "recover");
-        (0..2).for_each(|position| cluster.wipe(position));
-        cluster.use_members(&[]);
-        (0..3).for_each(|position| cluster.restart(position));
-        cluster.assert_works();
-        assert_ne!(cluster.submit_with_retries(&LOCK), Value::ok());
-    }
+    let mut cluster = Cluster::with_data(3, &[]).with_peers();
+    cluster.lose_the_majority();
+    (0..2).for_each(|position| cluster.restart(position));
+    cluster.found_with_a_stand_in();
+    cluster.submit_with_retries(&["SET", "first", "second"]);
+    cluster.restart(2);
+    cluster.await_log(2, "run `leasekv-server member recover` here");
+    (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
+    cluster.recover(2, "recover");
+    (0..2).for_each(|position| cluster.wipe(position));
+    cluster.use_members(&[]);
+    (0..3).for_each(|position| cluster.restart(position));
+    cluster.assert_works();
+    assert_ne!(cluster.submit_with_retries(&LOCK), Value::ok());
 }
 
 /// Recovers the third member while the others are down. They come back first, and serve until it starts.
@@ -208,7 +204,7 @@ fn assert_former_members_end(cluster: &mut Cluster) {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn former_members_end_and_start_again_after_a_mistaken_recovery() {
-    for options in [&[][..], &["--cluster", "abc"], &["--hold-version"]] {
+    for options in [&[][..], &["--cluster", "abc"]] {
         let mut cluster = Cluster::with_data(3, options).with_peers();
         assert_former_members_end(&mut cluster);
         cluster.terminate(2);
@@ -268,15 +264,13 @@ fn an_empty_server_names_the_former_member_that_it_waits_for() {
 
 #[test]
 fn a_recovered_member_does_not_end_another_cluster_with_the_same_ids() {
-    for options in [&[][..], &["--hold-version"]] {
-        let mut cluster = Cluster::with_data(3, options).with_peers();
-        cluster.lose_the_majority();
-        cluster.recover(2, "recover");
-        (0..2).for_each(|position| cluster.restart(position));
-        cluster.found_with_a_stand_in();
-        cluster.submit_with_retries(&["SET", "a", "0"]);
-        assert_the_others_go_on(&mut cluster);
-    }
+    let mut cluster = Cluster::with_data(3, &[]).with_peers();
+    cluster.lose_the_majority();
+    cluster.recover(2, "recover");
+    (0..2).for_each(|position| cluster.restart(position));
+    cluster.found_with_a_stand_in();
+    cluster.submit_with_retries(&["SET", "a", "0"]);
+    assert_the_others_go_on(&mut cluster);
 }
 
 #[test]

@@ -97,11 +97,6 @@ fn members_are_compared_with_a_password_and_tls() {
     cluster.run_member(&format!("verify {client}"));
 }
 
-#[test]
-fn a_held_cluster_is_refused_with_the_reason() {
-    Cluster::held_at_version_4().assert_member_fails("verify", 1, "--hold-version");
-}
-
 /// Each entry is then the outcome of a trial, so the checkpoint must travel with one.
 #[test]
 fn verify_passes_under_a_steady_load_of_scripts() {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::child;
-use crate::client::{Value, assert_matches};
+use crate::client::Value;
 use crate::cluster::Cluster;
 use crate::operator::run_with_status;
 
@@ -23,12 +23,8 @@ fn shell(line: &str) -> Command {
 
 /// Returns a stopped server whose log has a script that needs more memory than the server has.
 fn harmed() -> Cluster {
-    let mut cluster = Cluster::held_at_version_4();
-    cluster.kill(0);
+    let mut cluster = Cluster::unpacked("0.11.0/harmed.tar.xz", &["harmed"], &[]);
     cluster.set_shell_prelude(LITTLE_MEMORY);
-    cluster.restart(0);
-    assert_matches!(cluster.client(0).try_submit(&["EVAL", HARMFUL, "0"]), Err(_));
-    assert_eq!(cluster.await_exit(0).code(), None);
     cluster
 }
 
@@ -82,7 +78,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
     assert_eq!(cluster.submit_with_retries(&["EXISTS", "big1"]), Value::Integer(0));
     assert!(!cluster.log(0)[log.len()..].contains("--skip-entry"));
     assert!(log_files(copy) == original);
-    assert_eq!(cluster.disk_format(0), 5);
+    assert_eq!(cluster.disk_format(0), 9);
 }
 
 #[test]

@@ -89,16 +89,6 @@ fn a_flush_in_a_script_is_logged_by_the_member_of_its_client() {
 }
 
 #[test]
-fn restricted_scripts_are_refused_before_the_switch() {
-    let cluster = start(1, &["--hold-version"]);
-    let mut client = cluster.client(0).logged_in("app");
-    assert_reply(&mut client, "SET app:1 1", "OK");
-    assert_reply(&mut client, "EVAL_RO return(7) 0", "restricted user need an upgrade");
-    assert_reply(&mut client, "MULTI; GET app:1; EVAL_RO return(7) 0; EXEC", "EXECABORT");
-    assert_reply(&mut client.logged_in("admin"), "EVAL_RO return(7) 0", "7");
-}
-
-#[test]
 fn each_user_has_its_own_tokens() {
     let cluster = start(1, &[]);
     for _ in 0..2 {
@@ -212,22 +202,20 @@ fn pops_that_are_under_way_at_a_reload_are_answered_and_do_not_wait_again() {
 
 #[test]
 fn a_queued_transaction_meets_the_rights_of_a_reload() {
-    let (current, held) = (start(1, &[]), start(1, &["--hold-version"]));
+    let cluster = start(1, &[]);
     let by_sha1 = "EVALSHA bc70ae583496ef68242126e5f723b4224435af02 0";
-    for (cluster, queued, rules, expected) in [
-        (&current, "INCR a; INCR b", "resetkeys ~b", "to touch the specified keys\"), Integer(1)]"),
-        (&current, "SELECT 1; INCR a; INCR b", "resetkeys ~a", "Integer(1), Error(\"NOPERM ACLs rules changed"),
-        (&current, "PUBLISH a 1", "resetchannels", "one of the channels"),
-        (&current, "CLIENT SETNAME a; CLIENT GETNAME", "-client|setname", "or subcommand\"), Null]"),
-        (&current, "EVAL return(redis.call('GET','a')) 0", "resetkeys", NO_KEY),
-        (&current, by_sha1, "-eval", "[Integer(7)]"),
-        (&current, &format!("PING; ONCE token {by_sha1}"), "-evalsha", "NOPERM"),
-        (&current, "SELECT 1; INCR a", "-select", "EXECABORT"),
-        (&held, "EVAL return(7) 0", "-get", "EXECABORT"),
+    for (queued, rules, expected) in [
+        ("INCR a; INCR b", "resetkeys ~b", "to touch the specified keys\"), Integer(1)]"),
+        ("SELECT 1; INCR a; INCR b", "resetkeys ~a", "Integer(1), Error(\"NOPERM ACLs rules changed"),
+        ("PUBLISH a 1", "resetchannels", "one of the channels"),
+        ("CLIENT SETNAME a; CLIENT GETNAME", "-client|setname", "or subcommand\"), Null]"),
+        ("EVAL return(redis.call('GET','a')) 0", "resetkeys", NO_KEY),
+        (by_sha1, "-eval", "[Integer(7)]"),
+        (&format!("PING; ONCE token {by_sha1}"), "-evalsha", "NOPERM"),
+        ("SELECT 1; INCR a", "-select", "EXECABORT"),
     ] {
         cluster.reload_users(&admin_with(""));
-        let connect = if std::ptr::eq(cluster, &raw const held) { Cluster::client } else { Cluster::standalone_client };
-        let mut client = connect(cluster, 0).logged_in("admin");
+        let mut client = cluster.standalone_client(0).logged_in("admin");
         assert_reply(&mut client, &format!("EVAL_RO return(7) 0; MULTI; {queued}"), "QUEUED");
         cluster.reload_users(&admin_with(rules));
         assert_reply(&mut client, "EXEC", expected);

@@ -18,12 +18,9 @@ const TOO_NEW: Error = Error::constant("ERR too new");
 struct Server {
     is_starting: bool,
     is_leader: bool,
-    is_switching: bool,
     is_cut_off: bool,
     is_catching_up: bool,
     is_crowded: bool,
-    awaits_databases: bool,
-    cannot_restrict_script: bool,
     reply_bytes: usize,
     /// `None` lets each request run.
     verdict: Option<fn() -> Verdict>,
@@ -36,10 +33,6 @@ impl Facts for Server {
 
     fn is_leader(&self) -> bool {
         self.is_leader
-    }
-
-    fn is_switching(&self) -> bool {
-        self.is_switching
     }
 
     fn serves_standalone(&self) -> bool {
@@ -58,14 +51,6 @@ impl Facts for Server {
         !self.is_crowded
     }
 
-    fn awaits_databases(&self) -> bool {
-        self.awaits_databases
-    }
-
-    fn must_await_databases(&self, args: &[&[u8]]) -> bool {
-        self.awaits_databases && args[0] == b"select"
-    }
-
     fn max_buffer_bytes(&self) -> usize {
         BUFFER_BYTES
     }
@@ -78,12 +63,8 @@ impl Facts for Server {
         self.reply_bytes
     }
 
-    fn cannot_restrict_script(&self, _: &Client, _: &Spec, _: &[&[u8]]) -> bool {
-        self.cannot_restrict_script
-    }
-
-    fn verdict(&self, _: &Client, spec: &'static Spec, _: &[&[u8]], _: bool, _: Time) -> Verdict {
-        self.verdict.map_or(Verdict::Run(spec), |verdict| verdict())
+    fn verdict(&self, _: &Client, _: &Spec, _: &[&[u8]], _: bool, _: Time) -> Verdict {
+        self.verdict.map_or(Verdict::Run, |verdict| verdict())
     }
 }
 
@@ -207,23 +188,9 @@ fn the_standalone_port_catches_up_before_a_subscription_or_a_write_behind_many_r
 fn the_log_version_holds_or_refuses_a_newer_command() {
     let with = |verdict, is_cut_off| Server { verdict: Some(verdict), is_cut_off, ..Server::default() };
     let outcome_at = |server| outcome(&client(|_| {}), "httl h fields 1 f", &server);
-    assert_eq!(outcome_at(with(|| Verdict::AwaitSwitch, false)), "Switch");
     assert_eq!(outcome_at(with(|| Verdict::Refuse(TOO_NEW), false)), "Invalid ERR");
     assert_eq!(outcome_at(with(|| Verdict::CatchUp(TOO_NEW), false)), "CatchUp");
     assert_eq!(outcome_at(with(|| Verdict::CatchUp(TOO_NEW), true)), "Invalid ERR");
-    let held = client(|it| it.awaits_switch = true);
-    assert_eq!(outcome(&held, "get a", &Server { is_switching: true, ..Server::default() }), "Wait");
-    assert_eq!(outcome(&held, "get a", &Server::default()), "Run");
-}
-
-#[test]
-fn select_waits_once_for_the_databases_of_a_new_cluster() {
-    let new = Server { awaits_databases: true, ..Server::default() };
-    assert_eq!(outcome(&client(|_| {}), "select 1", &new), "Databases");
-    let held = client(|it| it.awaits_databases_until = Some(NOW + Duration::from_secs(1)));
-    assert_eq!(outcome(&held, "select 1", &new), "Wait");
-    assert_eq!(outcome(&held, "select 1", &Server::default()), "Run");
-    assert_eq!(outcome(&client(|it| it.awaits_databases_until = Some(NOW)), "select 1", &new), "Run");
 }
 
 #[test]
@@ -300,22 +267,6 @@ fn monitors_and_resp2_subscribers_get_no_keys() {
     }
     subscriber.protocol = Protocol::Resp3;
     assert_eq!(outcome(&subscriber, "get a", &server), "Run");
-}
-
-#[test]
-fn a_restricted_script_waits_once_for_the_switch_of_a_new_cluster() {
-    let (users, _) = Users::parse("user default off\nuser app on >secret ~app:* +eval").expect("valid rules");
-    for (cannot_restrict_script, awaits_databases, has_waited, expected) in [
-        (true, true, false, "Databases"),
-        (true, true, true, "Run"),
-        (true, false, false, "Run"),
-        (false, true, false, "Run"),
-    ] {
-        let mut client = client(|it| it.set_user(users.get(b"app").cloned()));
-        client.awaits_databases_until = has_waited.then_some(NOW);
-        let server = Server { cannot_restrict_script, awaits_databases, ..Server::default() };
-        assert_eq!(outcome(&client, "eval return 0", &server), expected);
-    }
 }
 
 #[test]

@@ -94,8 +94,6 @@ pub struct Client {
     /// Whether the client's last submitted request is a catch-up read. That is a dummy read which the server inserts in
     /// order to wait until this member is up to date. Its reply is dropped.
     pub is_catching_up: bool,
-    /// Whether the client's requests wait while this leader switches to a later log version.
-    pub(super) awaits_switch: bool,
     /// Whether the client's requests wait until the startup check is over. In that check, a sole voter waits for up to
     /// a second, in case another server reports that the voter's data is outdated.
     pub(super) awaits_start: bool,
@@ -124,15 +122,8 @@ pub struct Client {
     /// Set while a transaction that changes the selected database is unanswered. If the transaction runs, the database
     /// with this number becomes the selected one. Later requests wait until the outcome is known.
     pub next_database: Option<usize>,
-    /// The deadline until which the client's requests wait for more databases. A new cluster has only database 0 until
-    /// it switches to a later log version, so a request such as `SELECT 1` waits for that switch. The deadline is never
-    /// reset, so a connection waits at most once.
-    pub awaits_databases_until: Option<Time>,
     /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
     pub wanted_bytes: usize,
-    /// Whether the client's last `SELECT` was refused because the store had only one database. Flushes are then
-    /// refused, because they would empty the wrong database.
-    pub is_in_wrong_database: bool,
     /// Whether the client treats this server as a Sentinel; `None` until it sends a command that tells either way.
     pub is_for_sentinel: Option<bool>,
     pub subscriptions: Subscriptions,
@@ -319,7 +310,6 @@ impl Client {
             has_client_slot: true,
             must_drain: false,
             is_catching_up: false,
-            awaits_switch: false,
             awaits_start: false,
             is_readonly: false,
             needs_leader: false,
@@ -332,9 +322,7 @@ impl Client {
             watched: Default::default(),
             database: 0,
             next_database: None,
-            awaits_databases_until: None,
             wanted_bytes: 0,
-            is_in_wrong_database: false,
             is_for_sentinel: None,
             subscriptions: Subscriptions::default(),
             tracking: None,

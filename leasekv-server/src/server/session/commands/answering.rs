@@ -75,7 +75,7 @@ pub(super) fn answer(
         Op::AclWhoami => users::who_am_i(caller),
 
         Op::Hello => connection_commands::hello(caller, args, shared)?,
-        Op::Select => databases::select(caller, args, shared)?,
+        Op::Select => databases::select(caller, args)?,
         Op::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
         Op::Ping => ping(caller, args.get(1).copied()),
         Op::Echo => caller.reply(|reply| reply.bulk(args[1])),

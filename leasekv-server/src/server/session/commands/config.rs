@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{databases, standalone};
+use super::standalone;
+use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::keyspace::events;
 use crate::redis::number::integer;
@@ -109,11 +110,7 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
             _ if ENCODINGS.iter().any(|(other, _)| is_named(other)) => continue,
             Some((events::SETTING_NAME, _)) => {
                 events::Setting::parse(value)?;
-                if databases::all_support_log_version_5(shared) {
-                    continue;
-                }
-                "ERR CONFIG SET failed (possibly related to argument '%') - it needs an upgrade of all members, and none \
-                 may run with --hold-version"
+                continue;
             }
             Some((_, present)) if present.as_bytes() == *value => continue,
             Some(_) => "ERR CONFIG SET failed (possibly related to argument '%') - can't set immutable config",
@@ -168,7 +165,7 @@ fn parameters(is_standalone: bool, shared: &Shared) -> Vec<(&'static str, String
         ("appendonly", text("yes")),
         ("bind", address.ip().to_string()),
         ("cluster-enabled", text(if is_standalone { "no" } else { "yes" })),
-        ("databases", databases::count(shared).to_string()),
+        ("databases", DATABASES.to_string()),
         ("dir", settings.data.display().to_string()),
         ("latency-tracking", text("yes")),
         ("latency-tracking-info-percentiles", text("50 99 99.9")),

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::caller::{Caller, text};
-use super::{databases, standalone, tracking, users, versions};
-use crate::redis::{Error, Protocol};
+use super::{databases, standalone, tracking, users};
+use crate::redis::{Error, Protocol, REDIS_VERSION};
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::Subscriptions;
 use crate::server::session::connections::{BufferUsage, Connections};
@@ -68,7 +68,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
     caller.reply(|reply| {
         reply.map(7);
-        for (name, value) in [("server", "redis"), ("version", versions::reported(shared))] {
+        for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
         }
@@ -94,7 +94,6 @@ pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.transaction = None;
     client.subscriptions = Subscriptions::default();
     client.database = 0;
-    client.is_in_wrong_database = false;
     client.is_authenticated = shared.settings.client_passwords(client.is_standalone).is_empty();
     client.set_user(None);
     client.name.clear();

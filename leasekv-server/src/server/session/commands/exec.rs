@@ -14,7 +14,7 @@ use std::mem::take;
 
 use super::caller::Caller;
 use super::submitting::submit_with;
-use super::{answering, config, monitor, scripts, tracking, transactions, versions};
+use super::{answering, config, monitor, scripts, tracking, transactions};
 use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
 use crate::redis::transaction::SET_EVENTS;
@@ -75,15 +75,10 @@ impl Transaction {
                 scripts::restore_name(&mut sent);
             }
             let spec = look_up(&sent).ok()?;
-            // Abort if this is a script that the user's new permissions restrict, but the cluster cannot enforce
-            // permissions inside scripts yet.
-            must_abort |= versions::cannot_restrict_script(caller.client, spec, &sent, shared);
             let denial = user.rights.check(spec, &sent).err()?;
             shared.statistics().audit().note_denial(caller.label(), spec.name, denial);
-            // Abort the whole transaction in two cases. If `SELECT` is denied, the later commands would use the wrong
-            // database. And before version 5 of the Raft log's format (`has_trials`), a transaction cannot contain a
-            // finished reply in place of a command.
-            must_abort |= spec.op == Op::Select || !shared.member().has_trials();
+            // If `SELECT` is denied, the later commands would use the wrong database.
+            must_abort |= spec.op == Op::Select;
             pack(&[b"echo", b"", format!("-{}\r\n", denial.error_at_exec(&user.rights)).as_bytes()], packed);
             Some(false)
         });

@@ -10,10 +10,11 @@
 use std::fmt::{self, Display, Write};
 
 use super::members::{self, ListedMember, MemberState};
-use super::{cluster, sentinel, standalone, versions};
+use super::{cluster, sentinel, standalone};
 use crate::member::peers::Problem;
 use crate::member::peers::handshake::Refusal;
 use crate::member::peers::split_brain::{ServingState, Stop, UNCHECKED_FIELD};
+use crate::redis::REDIS_VERSION;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::config::password::Position;
 use crate::server::process::bootstrap_risk;
@@ -92,7 +93,7 @@ pub(super) fn text(args: &[&[u8]], mode: &str, caller: &Client, shared: &Shared)
 
 fn server(mode: &str, caller: &Client, shared: &Shared, to: &mut Lines) {
     let uptime = shared.node.now().since_epoch().as_secs();
-    to.add("redis_version", versions::reported(shared));
+    to.add("redis_version", REDIS_VERSION);
     to.add("leasekv_version", env!("CARGO_PKG_VERSION"));
     to.add("redis_mode", mode);
     to.add("os", std::env::consts::OS);

@@ -232,17 +232,6 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
 
 /// Handles `CHECKPOINT`: proposes a checkpoint entry, and returns the ID and the address of each member.
 fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
-    let lacks_checkpoints =
-        !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
-    // Checkpoint entries need a recent version of the log's format. Refuse only at a leader that has caught up since it
-    // started (until then, `staleness` is `None`). Any other member may not know the current version yet.
-    if lacks_checkpoints && node.member.is_leader() && node.staleness().is_some() {
-        return Err(GoalError::Refused(
-            "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
-             have started on this release, and none has --hold-version"
-                .to_owned(),
-        ));
-    }
     if !node.member.request_checkpoint(id) {
         return Err(GoalError::Waiting("a leader with a majority is needed".to_owned()));
     }

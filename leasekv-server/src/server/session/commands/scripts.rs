@@ -1,16 +1,11 @@
 //! The `SCRIPT` command, and the lookup of scripts for `EVALSHA`.
 //!
-//! Up to log version 4, every member runs the scripts in the log, so the log must contain a script's source. `EVALSHA`
-//! is then rewritten to `EVAL` before it enters the log or a transaction. An `EVALSHA` with an unknown SHA-1 is left
-//! unchanged, and fails when it is run.
+//! The leader looks up the script of an `EVALSHA`. If the script is cached only at the client's member, for example
+//! because an `EVAL_RO` ran there, that member rewrites the request to `EVAL`.
 //!
 //! Terms:
 //!
 //! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
-//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
-//! - A *trial* is the leader's execution of a script or transaction before it is logged. Only the resulting writes
-//!   enter the log. `has_trials` is true from log version 5 on.
 //! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
 //!   requests to the leader instead of redirecting clients.
 
@@ -33,9 +28,6 @@ fn name_position(args: &[&[u8]]) -> usize {
 
 /// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten to `EVAL`.
 /// Returns `None` if the script is not cached, or for any other command.
-///
-/// Up to log version 4, this also adds the script of an `EVAL` request to the cache, so that a later `EVALSHA` can be
-/// rewritten.
 pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
     // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
     // running a command at most once.
@@ -45,33 +37,15 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     let [name, script, ..] = args.get(name_position(args)..)? else {
         return None;
     };
-    let has_trials = shared.member().has_trials();
-    if !caller.client.is_authenticated || has_trials && !caller.client.is_standalone {
-        return None;
-    }
-    let keyspace = shared.keyspace();
-    match find(name)?.op {
-        // From log version 5 on, the leader looks the script up itself. Rewrite the request only if the script was
-        // cached at this member alone, for example because an `EVAL_RO` ran here.
-        Op::Evalsha if has_trials => keyspace.own_script_text(&lower_case(script)),
-        _ if has_trials => None,
-        Op::Evalsha | Op::EvalshaRo => keyspace.script_cache().get(&lower_case(script)),
-        Op::Eval | Op::EvalRo => {
-            keyspace.script_cache().add(script);
-            None
-        }
-        _ => None,
-    }
+    let is_forwarded = caller.client.is_authenticated && caller.client.is_standalone && find(name)?.op == Op::Evalsha;
+    is_forwarded.then(|| shared.keyspace().own_script_text(&lower_case(script)))?
 }
 
 /// Replaces the SHA-1 in a request by the text of the script.
 pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
     let position = name_position(args);
     let mut args = Args::from(args);
-    args[position] = match args[position].len() == "evalsha".len() {
-        true => b"eval",
-        false => b"eval_ro",
-    };
+    args[position] = b"eval";
     args[position + 1] = text;
     args
 }
@@ -84,7 +58,7 @@ pub(super) fn was_rewritten_to_eval(args: &[&[u8]], sent: &[&[u8]]) -> bool {
 /// Restores the command name that [`with_source`] replaced, so that permissions are checked for the original command.
 pub(super) fn restore_name(args: &mut [&[u8]]) {
     let position = name_position(args);
-    args[position] = if args[position] == b"eval" { b"evalsha" } else { b"evalsha_ro" };
+    args[position] = b"evalsha";
 }
 
 /// Whether a `SCRIPT` subcommand must be submitted to the member instead of being answered at once. The member runs it
@@ -97,7 +71,7 @@ pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool 
         Op::ScriptExists => caller.client.waiting() > 0 || caller.client.is_standalone,
         _ => false,
     };
-    is_ordered && (member.is_leader() || caller.client.is_standalone) && member.has_trials()
+    is_ordered && (member.is_leader() || caller.client.is_standalone)
 }
 
 /// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.

@@ -15,7 +15,7 @@
 //!   request.
 
 use super::caller::Caller;
-use super::{databases, sizes, tracking};
+use super::{sizes, tracking};
 use crate::member;
 use crate::member::peers::split_brain::STOPPED_REPLY;
 use crate::member::tracking::Interest;
@@ -64,12 +64,12 @@ fn current_refusal(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared
         return Some(if client.needs_leader_for(spec) || member.is_leader() { STOPPED } else { Error::LOADING });
     } else if client.needs_leader_for(spec) && shared.node.is_down(now) {
         return Some(Error::CLUSTER_DOWN);
-    } else if databases::is_forbidden_flush(spec, args, shared) {
+    } else if member.keyspace().refuses_flushes() && spec.inner(args).0.is_flush() {
+        // The leader refuses a script's flush when the script calls it.
         Some(Error::FLUSH_REFUSED)
     } else {
-        databases::flush_refusal(client, spec, args)
+        member.refusal_at(client.port(), spec, args)
     };
-    let refusal = refusal.or_else(|| member.refusal_at(client.port(), spec, args));
     refusal.map(|error| match spec.op {
         Op::Exec => discarded(&error),
         _ => error,

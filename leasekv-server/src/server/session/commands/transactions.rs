@@ -12,13 +12,11 @@
 //! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 //! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
 //!   requests to the leader instead of redirecting clients.
-//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
-//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
 
 use super::caller::Caller;
-use super::{channels, databases, submitting};
+use super::{channels, submitting};
 use crate::member::{self, Member};
-use crate::redis::database::with_prefix;
+use crate::redis::database::{parse_number, with_prefix};
 use crate::redis::op::Op;
 use crate::redis::transaction::{EXEC_WRITES, WATCH_WRITE};
 use crate::redis::{Error, Kind, Protocol, Spec, pack};
@@ -93,7 +91,7 @@ pub(super) fn watch(
     shared: &mut Shared,
     now: Time,
 ) -> Result<(), Error> {
-    let has_new_keys = check_watch(caller.client, args, shared)?;
+    let has_new_keys = check_watch(caller.client, args)?;
     if let Some(moved) = shared.member().redirect(spec, args).filter(|_| !caller.client.is_standalone) {
         return Err(moved);
     }
@@ -116,16 +114,12 @@ pub(super) fn watch(
 /// # Errors
 ///
 /// If a transaction has begun, or the client would watch too many keys.
-pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<bool, Error> {
+pub fn check_watch(client: &Client, args: &[&[u8]]) -> Result<bool, Error> {
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
     let ((watched, count), keys) = (&client.watched, &args[1..]);
-    // A `WATCH` that adds no new keys need not be submitted. The exception is a cluster that still uses log version 1.
-    // That version has no watches, so every `WATCH` must be submitted to get its error reply.
-    if shared.member().has_upgraded_format()
-        && keys.iter().all(|key| watched.contains(&(client.database, key.to_vec())))
-    {
+    if keys.iter().all(|key| watched.contains(&(client.database, key.to_vec()))) {
         return Ok(false);
     }
     let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
@@ -181,7 +175,7 @@ pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, 
     };
     let queued = check(client, spec, args, shared, now).and_then(|()| {
         if spec.op == Op::Select {
-            transaction.select(databases::selected(args, shared)?);
+            transaction.select(parse_number(args[1])?);
         }
         transaction.add(spec, args)
     });
@@ -196,19 +190,14 @@ pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, 
 fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     if spec.kind == Kind::Connection {
         return match spec.op {
-            Op::Ping | Op::Echo | Op::Select | Op::Unwatch => Ok(()),
             // All commands of a transaction must run as the same user.
             Op::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
             // These commands change how replies are encoded, have no single reply, or act on the server or the cluster.
             Op::Hello | Op::Shutdown | Op::SentinelFailover | Op::LeasekvDump | Op::LeasekvMember => Err(NOT_ALLOWED),
             Op::ClientReply | Op::Monitor => Err(NOT_ALLOWED),
             op if channels::changes_subscriptions(op) => Err(NOT_ALLOWED),
-            // The remaining commands, such as `INFO`, are run by the server at `EXEC`, and replaced by their replies.
-            // That needs log version 5 (`has_trials`), in which the leader runs a transaction first and logs only its
-            // writes. In earlier versions, the transaction is logged unchanged, and members on older releases could not
-            // run it.
-            _ if shared.member().has_trials() => Ok(()),
-            _ => Err(NOT_ALLOWED),
+            // Most other commands, such as `INFO`, are run by the server at `EXEC`, and replaced by their replies.
+            _ => Ok(()),
         };
     }
     let redirect = || shared.member().redirect(spec, args);

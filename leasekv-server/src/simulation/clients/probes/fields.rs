@@ -9,7 +9,6 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::{Complaint, News, Probe, connect, next_news, send};
-use crate::redis::LogVersion;
 use crate::simulation::clients::connection::{ConnectionId, Owner};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
@@ -140,7 +139,7 @@ pub(super) struct Fields {
     step: Option<Step>,
     /// Nothing is written during a watch.
     watch: Option<Watch>,
-    /// Such a run has no watches, because a field's event comes late. Before log version 7, that also aborts them.
+    /// Such a run has no watches, because a field's event comes late.
     has_crowds: bool,
 }
 
@@ -350,7 +349,7 @@ impl Fields {
 impl Probe for Fields {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
         let member = cluster.ready_member();
-        if self.step.is_some() || !LogVersion::new(cluster.version(member)).has_field_ttls() {
+        if self.step.is_some() || !cluster.has_switched(member) {
             return Ok(());
         }
         let Some(&id) = self.connections.get(&member) else {

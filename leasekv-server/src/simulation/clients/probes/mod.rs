@@ -30,7 +30,6 @@ use rand::RngExt;
 
 use super::connection::{ConnectionId, Manner, Owner, Port, is_refusal, words};
 use crate::redis::Keyspace;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::event::Event;
 
@@ -114,11 +113,11 @@ impl Probes {
     }
 }
 
-/// Connects to a port that serves writes at `member`; `None` if the member does not have all commands yet.
+/// Connects to a port that serves writes at `member`; `None` if the member does not serve yet.
 fn connect(cluster: &mut Cluster, owner: Owner, member: usize) -> Option<ConnectionId> {
     let follows_leader = cluster.leader_term(member).is_some() && cluster.rng.random();
     let port = if follows_leader { Port::Listen } else { Port::Standalone };
-    (cluster.version(member) >= OUTCOME_VERSION).then(|| cluster.connect(owner, member, port))
+    cluster.has_switched(member).then(|| cluster.connect(owner, member, port))
 }
 
 fn send(cluster: &mut Cluster, id: ConnectionId, lines: &[impl AsRef<str>]) {

@@ -12,7 +12,6 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::{Complaint, News, Probe, next_news, send};
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::simulation::clients::connection::{Connection, ConnectionId, Owner, Port};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::event::Event;
@@ -53,10 +52,7 @@ impl Probe for Readers {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
         let port = *self.port.get_or_insert_with(|| pick(&[Port::Listen, Port::Standalone], &mut cluster.rng));
         for member in 0..cluster.machines.len() {
-            if cluster.machines[member]
-                .member()
-                .is_some_and(|it| port == Port::Listen || it.version() >= OUTCOME_VERSION)
-            {
+            if cluster.machines[member].member().is_some_and(|it| port == Port::Listen || it.has_served_version()) {
                 self.spares.entry(member).or_insert_with(|| cluster.connect(owner, member, port));
             }
         }

@@ -73,9 +73,6 @@ impl Probe for Restricted {
                 News::Reply(reply) if !super::integers(&reply).is_empty() => {
                     return Err((id, "a restricted user has reached a foreign key".to_owned()));
                 }
-                News::Reply(reply) if reply.contains("need an upgrade") => {
-                    cluster.coverage.count(Case::ScriptBeforeRights)
-                }
                 News::Reply(reply) if reply.contains("ACL failure") && self.last < Some((id, cluster.term_at(id))) => {
                     cluster.coverage.count(Case::DeniedAcrossFailover);
                 }
