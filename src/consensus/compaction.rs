@@ -23,6 +23,7 @@ use super::replication::installing;
 use super::role::Role;
 use super::snapshot::{IncomingSnapshot, Restorable, Snapshot, SnapshotState};
 use super::types::Index;
+use crate::id::Id;
 
 /// The maximum number of entries that compaction removes in one step, to keep steps short. It must be at least the
 /// number of entries in a full append, or the log could grow faster than it is compacted.
@@ -182,6 +183,15 @@ impl<S: Restorable> Compactor<S> {
         }
     }
 
+    /// Stops sending snapshots, so that they can be freed. Returns their followers, each of which
+    /// [needs](Self::is_needed) a new one as soon as it has refused an append.
+    pub fn abort_transfers<C: Command>(&self, consensus: &mut Consensus<C>) -> Vec<Id> {
+        match &mut consensus.role {
+            Role::Leader(leader) => leader.replicator.abort_transfers(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether a copy of the store is no longer in use, and waits to be freed.
     pub fn has_unused_copy(&self) -> bool {
         self.copies.iter().any(|copy| Arc::strong_count(copy) == 1)
@@ -237,7 +247,6 @@ mod tests {
     use super::*;
     use crate::consensus::message::{Append, SnapshotPart};
     use crate::consensus::{Body, Entry, Incarnation, LogId, Message, Options, Payload, Term, Time};
-    use crate::id::Id;
     use crate::kv::{self, store::Store};
 
     /// Three replicas whose stores stay empty, and that take snapshots only on demand.

@@ -155,6 +155,7 @@ impl Member {
         let Member { core, clients, requests, forwarding, freshness, format, .. } = self;
         freshness.update(&core.consensus, core.is_behind());
         forwarding.end_turn(core, clients, requests, freshness, format);
+        clients.tracking.fit_into(core.keyspace().process_limits());
         clients.end_turn();
         self.turns_dropping_scripts = match core.keyspace_mut().take_has_reached_time_limit() {
             true => TURNS_DROPPING_SCRIPTS,
@@ -323,7 +324,7 @@ impl Member {
             ..
         } = self;
         let agenda = self.agenda();
-        if core.is_behind()
+        if core.is_behind() && core.next_check_of_copy().is_none()
             || core.store.has_garbage()
             || blocked.has_changes()
             || requests.has_confirmed(core)
@@ -335,6 +336,7 @@ impl Member {
         let times = [
             requests.next_timeout(&core.options, &core.progress),
             core.progress.deadline(),
+            core.next_check_of_copy(),
             blocked.next_timeout(),
             served.oldest_trial_time().map(|at| core.progress.timeout_at(at, SERVED_TIMEOUT)),
             agenda.next_entry_wakeup(core, requests, inbox),

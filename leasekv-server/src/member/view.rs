@@ -119,6 +119,11 @@ impl Member {
         is_confirmed(self.core.now(), &self.core) && self.reads.may_run(&self.core)
     }
 
+    /// Whether entries have waited for so long for the memory of backups and checkpoints that these must be aborted.
+    pub(crate) fn needs_memory_of_copies(&self) -> bool {
+        self.core.has_waited_too_long()
+    }
+
     /// The keyspace as of the last applied entry.
     pub fn keyspace(&self) -> &Keyspace {
         self.core.keyspace()

@@ -98,7 +98,7 @@ impl Default for RequestLimits {
 
 /// [`RequestLimits`], and what the server knows about its process.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     pub configured: RequestLimits,
     /// `None` if the process is not measured.
     pub process: Option<Arc<dyn ProcessMemory>>,
@@ -205,6 +205,12 @@ impl Limits {
     /// for checks that can fail for long in a healthy server.
     pub(super) fn has_surely_room_for(&self, bytes: usize) -> bool {
         self.process.as_ref().is_none_or(|process| is_within(bytes, process.room(bytes, false)))
+    }
+
+    /// Whether `bytes` that are held for clients, such as unread replies, must not grow. They may take two thirds of what
+    /// the process has for them, and the rest remains for other clients' requests.
+    pub(crate) fn is_too_much_to_hold(&self, bytes: usize) -> bool {
+        bytes >= ALWAYS_ALLOWED_BYTES && !self.has_room_for(bytes / 2)
     }
 
     /// The reply to a request that has reached `limit`.

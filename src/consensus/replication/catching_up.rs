@@ -140,6 +140,17 @@ impl CatchUps {
     }
 }
 
+impl Replicator {
+    pub(in crate::consensus) fn abort_transfers(&mut self) -> Vec<Id> {
+        let mut aborted = Vec::new();
+        for (id, progress) in self.followers.iter_mut().filter(|(_, progress)| progress.transfer().is_some()) {
+            progress.state = State::Probe { is_refused: false };
+            aborted.push(*id);
+        }
+        aborted
+    }
+}
+
 fn is_behind<C: Command>(core: &Core<C>, progress: &Progress) -> bool {
     let is_old = |at| core.now.since(at) >= MAX_LAG;
     progress.matched < core.log.base().index || core.log.held_since(progress.matched.next()).is_some_and(is_old)

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use ::log::{Level, info, log};
+use ::log::{Level, info, log, warn};
 use smallvec::SmallVec;
 
 use super::batch::{Batch, Record};
@@ -19,7 +19,7 @@ use crate::redis::keyspace::outcome::Part;
 use crate::redis::packed::unpack_with;
 use crate::redis::{Frozen, Keyspace, Protocol, Reply, Spec, find_write, unpack};
 use leasekv::consensus::snapshot::{Restorable, SnapshotState};
-use leasekv::consensus::{Compactor, Consensus, Index};
+use leasekv::consensus::{Compactor, Consensus, Index, Time};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Recoverable;
 
@@ -70,6 +70,8 @@ pub(crate) struct Store {
     pub applied: Index,
     /// The last checkpoint that was applied, until the event loop takes it.
     pub checkpoint: Option<Checkpoint>,
+    /// Since when the next entry waits for the copies of the keys to be freed.
+    pub waiting_since: Option<Time>,
     compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
@@ -86,6 +88,7 @@ impl Store {
             keyspace,
             applied,
             checkpoint: None,
+            waiting_since: None,
             compactor: Compactor::default(),
             has_been_large: false,
             has_surplus_log: false,
@@ -132,7 +135,8 @@ impl Store {
             true => log_bytes / LOG_SIZE_DIVISOR,
             false => log_bytes.max(self.keyspace.used_memory() / LOG_SIZE_DIVISOR),
         };
-        if self.compactor.is_needed(consensus) {
+        let is_waiting = self.waiting_since.is_some();
+        if self.compactor.is_needed(consensus) && !is_waiting {
             self.take_snapshot(consensus);
         }
         // If the last part of an outcome is not applied yet, keep the entries with its earlier parts. The keyspace
@@ -144,7 +148,7 @@ impl Store {
         self.has_surplus_log = self.compactor.compact_for_catch_up(consensus, through, limit, used_memory, max_bytes);
         // An outdated snapshot holds the old value of each key that has changed since.
         self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES.get();
-        if self.has_been_large && (self.applied > consensus.snapshot_last().index || self.keyspace.waits_for_copy()) {
+        if self.has_been_large && (self.applied > consensus.snapshot_last().index || is_waiting) {
             self.compactor.release_snapshot(consensus);
         }
         self.keyspace.free_some();
@@ -175,6 +179,12 @@ impl Store {
         }
     }
 
+    pub(crate) fn abort_transfers(&self, consensus: &mut Consensus<Batch>) {
+        for id in self.compactor.abort_transfers(consensus) {
+            warn!("aborting the snapshot for member {id}, because writes wait for its memory: raise the memory limit");
+        }
+    }
+
     /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
     /// the keyspace and the log.
     pub(crate) fn install_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
@@ -182,7 +192,7 @@ impl Store {
             let last = consensus.snapshot_last();
             info!("a snapshot through {last} has replaced the log");
             self.keyspace.take_local_state(&mut old);
-            self.applied = last.index;
+            (self.applied, self.waiting_since) = (last.index, None);
         }
     }
 }

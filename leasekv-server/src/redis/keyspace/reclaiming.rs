@@ -5,7 +5,6 @@
 //! and all others become empty.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
 use log::debug;
 
@@ -70,8 +69,6 @@ pub(super) struct Reclaiming {
     last_expected: f64,
     high_count: usize,
     next: Option<Cursor>,
-    /// The stopwatch's reading when an entry first had to wait for the present copies.
-    pub(super) awaited_since: Option<Duration>,
 }
 
 impl Reclaiming {

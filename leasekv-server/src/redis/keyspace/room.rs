@@ -3,14 +3,14 @@
 //! All members apply a logged write without limits. So in doubt, the leader must find out in a [trial](super::trial)
 //! whether it survives the write.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use super::execution::savepoint::any_write;
 use super::limits::BLOCK_BYTES;
 use super::padding_bytes;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::request_limits::MAX_REPLY_BYTES;
+use crate::redis::request_limits::{Limits, MAX_REPLY_BYTES};
 use crate::redis::table::Spec;
 
 /// A write is in memory several times until it is applied: as a request, in the log, and on its way to the disk and the
@@ -19,8 +19,6 @@ pub(super) const COPIES_OF_A_WRITE: usize = 3;
 
 /// The size of the keys from which entries wait for a copy.
 const MIN_AWAITED_BYTES: usize = 32 << 20;
-/// How long entries wait for one copy of the keys. A backup can take hours if its client reads slowly.
-const MAX_WAIT_FOR_COPY: Duration = Duration::from_secs(20);
 
 /// Whether a write may select any number of elements, so that its reply or its temporary data can be larger than the keys.
 fn may_take_many(spec: &Spec, args: &[&[u8]]) -> bool {
@@ -33,6 +31,10 @@ fn may_take_many(spec: &Spec, args: &[&[u8]]) -> bool {
 }
 
 impl Keyspace {
+    pub(crate) fn process_limits(&self) -> &Arc<Limits> {
+        &self.local.limits
+    }
+
     /// Whether the process can take `bytes` more memory.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         self.local.limits.has_room_for(bytes)
@@ -55,16 +57,8 @@ impl Keyspace {
 
     /// Whether an entry must wait until the copies of the keys are freed, because the process lacks the memory to apply it
     /// beside them. `needed_bytes` estimates that memory, and is called only if the keys may not fit twice.
-    pub(crate) fn must_wait_for_copy(&mut self, needed_bytes: impl FnOnce(&Keyspace) -> usize) -> bool {
-        if !self.local.reclaiming.has_copy() {
-            self.local.reclaiming.awaited_since = None;
-            return false;
-        }
-        if !self.is_tight_beside_copy() || self.has_room_for(needed_bytes(self)) {
-            return false;
-        }
-        let now = self.local.limits.stopwatch.read();
-        now.saturating_sub(*self.local.reclaiming.awaited_since.get_or_insert(now)) < MAX_WAIT_FOR_COPY
+    pub(crate) fn must_wait_for_copy(&self, needed_bytes: impl FnOnce(&Keyspace) -> usize) -> bool {
+        self.local.reclaiming.has_copy() && self.is_tight_beside_copy() && !self.has_room_for(needed_bytes(self))
     }
 
     /// Whether a copy shares the keys, and the process may be unable to hold them twice.
@@ -72,11 +66,6 @@ impl Keyspace {
         // A small copy is not worth waiting for, and may be kept for long.
         let keys = self.key_footprint();
         keys >= MIN_AWAITED_BYTES && self.local.reclaiming.has_copy() && !self.local.limits.has_surely_room_for(keys)
-    }
-
-    /// Whether an entry has [waited](Self::must_wait_for_copy) for the present copies.
-    pub(crate) fn waits_for_copy(&self) -> bool {
-        self.local.reclaiming.awaited_since.is_some()
     }
 
     /// Estimates the memory that `writes` take if a copy shares all keys: their new data, and what they must copy.

@@ -17,6 +17,7 @@ use super::output::Output;
 use super::ports::Ports;
 use super::{clients, members};
 use crate::server::process::{bootstrap_risk, system};
+use crate::server::session::commands::export;
 use crate::server::session::{Shared, slots};
 use leasekv::consensus::Time;
 
@@ -72,6 +73,9 @@ impl Housekeeping {
             self.bootstrap_warning = warning;
         }
         self.full_memory.tick(now, shared);
+        if shared.node.member.needs_memory_of_copies() {
+            abort_copies(shared);
+        }
         shared.connections.closings.tick();
         shared.statistics().audit().tick();
         ports.accept_all(shared, &mut output.lingering);
@@ -101,6 +105,18 @@ impl Housekeeping {
         }
         output.send_all(shared);
     }
+}
+
+/// Aborts the backups and the runs of `member verify`, each of which holds a copy of the keys.
+fn abort_copies(shared: &mut Shared) {
+    // A dump is sent only after its connection's earlier replies.
+    let unsent = indices_where(shared, |connection| connection.client().is_some_and(|it| it.export.is_some()));
+    if export::abort_all() | shared.node.checkpoints.clear() | !unsent.is_empty() {
+        log::warn!(
+            "aborting backups and `member verify`, because writes wait for their memory: raise the memory limit"
+        );
+    }
+    unsent.into_iter().for_each(|index| close_now(index, shared));
 }
 
 /// Updates the memory accounting of the connections with unsent output. Subscribers share the buffer of a long

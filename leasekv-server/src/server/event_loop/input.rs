@@ -243,6 +243,12 @@ impl Input {
         };
         if connection.is_paused {
             // This read only looks for the end of the connection (see `must_read_ahead`). Keep the bytes for later.
+            // The buffer is copied when it grows.
+            if shared.keyspace().process_limits().is_too_much_to_hold(2 * connection.input.len()) {
+                let reason = "the server has no memory left for the requests behind its blocked one";
+                shared.connections.closings.log(connection.from, reason);
+                return Err(reason.to_owned());
+            }
             buffer::append(&mut connection.input, &self.buffer[..count]);
             return Ok(());
         }

@@ -54,6 +54,8 @@ impl Output {
     /// `MOVED` is then disconnected instead, unless it is `READONLY`. The reason is that some clients cannot follow
     /// redirects, and look for the new leader only when their connection closes.
     pub(super) fn deliver_replies(&mut self, is_replaced: bool, shared: &mut Shared) {
+        // Limits the memory for invalidations, and collects the clients that read them too slowly.
+        let mut budget = PushBudget::new(shared);
         let Shared { node, metrics, connections, settings, .. } = shared;
         let now = node.now();
         for duration in node.directory.sync_latencies.drain(..) {
@@ -61,8 +63,6 @@ impl Output {
         }
         let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
         let mut longest_write = Duration::ZERO;
-        // Limits the memory for invalidations, and collects the clients that read them too slowly.
-        let mut budget = PushBudget::new(connections, settings);
         // The reason to log when a client is disconnected because too many replies are unread.
         let flooded = || {
             let limit = settings.max_unread_bytes();
@@ -151,7 +151,7 @@ impl Output {
 
     /// Sends an invalidation of all keys to every client that uses client-side caching.
     pub(super) fn invalidate_caches(&mut self, shared: &mut Shared) {
-        let mut budget = PushBudget::new(&shared.connections, &shared.settings);
+        let mut budget = PushBudget::new(shared);
         for (tracker, _) in tracking::trackers(shared) {
             tracking::deliver(tracker, &Invalidation::All, &mut shared.connections, &mut budget, &mut self.dirty);
         }

@@ -83,6 +83,11 @@ impl Checkpoints {
         Some((handle.index, answer))
     }
 
+    /// Drops all checkpoints. Returns whether there was any.
+    pub(crate) fn clear(&mut self) -> bool {
+        std::mem::take(&mut self.0).iter().any(|handle| !handle.thread.is_finished())
+    }
+
     pub(crate) fn remove(&mut self, id: u64) {
         self.0.retain(|handle| handle.id != id);
     }

@@ -10,9 +10,6 @@ use crate::redis::statistics::Statistics;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
 
-/// The bytes of replies that may be buffered however little memory the process has left.
-const MIN_REPLY_BUDGET: usize = 8 << 20;
-
 /// State shared by all connections.
 #[derive(Debug)]
 pub struct Shared {
@@ -28,13 +25,12 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// The memory for the replies to all clients, in bytes. It is `--max-buffers`, unless the process has less left. Replies
-    /// then take at most two thirds of that, and the rest remains for other clients' requests.
+    /// The memory for the replies to all clients, in bytes. It is `--max-buffers`, unless the process has less left.
     pub(super) fn reply_budget(&self) -> usize {
         let (used, configured) = (self.connections.buffer_usage.replies, self.settings.max_buffer_bytes);
-        match used < MIN_REPLY_BUDGET || self.keyspace().has_room_for(used / 2) {
-            true => configured,
-            false => configured.min(used),
+        match self.keyspace().process_limits().is_too_much_to_hold(used) {
+            true => configured.min(used),
+            false => configured,
         }
     }
 

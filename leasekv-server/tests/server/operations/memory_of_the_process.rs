@@ -4,8 +4,10 @@
 
 use std::fs;
 use std::io::{self, Read};
-use std::process::Stdio;
-use std::time::Duration;
+use std::process::{Child, ChildStdout, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
 
 use crate::addresses::free_addresses;
 use crate::child;
@@ -17,6 +19,8 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_leasekv-server");
 const PAGE: &str = include_str!("../../../../docs/server/production.md");
 const MIB: usize = 1 << 20;
 const LIMIT: &str = "ulimit -v 524288;";
+/// How long writes wait for a backup before it is aborted.
+const MAX_WAIT: Duration = Duration::from_secs(20);
 const ENDLESS_SCRIPT: &str = "local all = {} for i = 1, 1e9 do all[i] = string.rep('x', 1000) .. i end";
 
 pub(super) fn info_number(client: &mut Client, name: &str) -> usize {
@@ -234,25 +238,115 @@ fn a_pop_or_a_copy_of_a_whole_large_collection_gets_oom_and_smaller_pops_empty_i
     }
 }
 
+fn begin_backup(cluster: &Cluster) -> (Child, ChildStdout) {
+    let mut dump = child::command(PROGRAM);
+    dump.args(["--dump", "--at", &cluster.running_addresses()]).stdout(Stdio::piped());
+    let mut dump = dump.spawn().expect("the server's program");
+    let mut backup = dump.stdout.take().expect("a pipe");
+    backup.read_exact(&mut vec![0; MIB]).expect("the backup has begun");
+    (dump, backup)
+}
+
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn writes_that_would_copy_all_keys_wait_for_a_backup() {
     let cluster = limited(1);
     let mut client = cluster.patient_client();
     store_strings(&mut client, 15);
-    let mut dump = child::command(PROGRAM);
-    dump.args(["--dump", "--at", &cluster.running_addresses()]).stdout(Stdio::piped());
-    let mut dump = dump.spawn().expect("the server's program");
-    let mut backup = dump.stdout.take().expect("a pipe");
-    backup.read_exact(&mut vec![0; MIB]).expect("the backup has begun");
+    let (mut dump, mut backup) = begin_backup(&cluster);
 
+    let began = Instant::now();
     send_numbered(&mut client, "APPEND k# y", 15);
     io::copy(&mut backup, &mut io::sink()).expect("the rest of the backup");
-    assert!(dump.wait().expect("a child").success());
+    assert!(dump.wait().expect("a child").success() || began.elapsed() >= MAX_WAIT);
     for _ in 0..15 {
         assert_eq!(client.read().expect("a reply"), Value::Integer(16_000_001));
     }
     assert_healthy(&cluster);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_backup_and_a_snapshot_that_keep_writes_waiting_are_aborted() {
+    let mut cluster = limited(3);
+    let (leader, mut client) = (cluster.leader(), cluster.patient_client());
+    let follower = (leader + 1) % 3;
+    cluster.kill(follower);
+    store_strings(&mut client, 15);
+    // The leader keeps less log than this.
+    (0..100).for_each(|_| assert_eq!(client.submit(&["SET", "other", &"x".repeat(MIB)]), Value::ok()));
+    cluster.restart(follower);
+    cluster.await_log(leader, "sending a snapshot");
+    cluster.signal(follower, Signal::STOP);
+    let (mut dump, mut backup) = begin_backup(&cluster);
+
+    let began = Instant::now();
+    assert_eq!(pipeline(&mut client, "APPEND k# y", 15), vec![Value::Integer(16_000_001); 15]);
+    assert!(began.elapsed() >= MAX_WAIT);
+    cluster.await_log(leader, "aborting backups");
+    io::copy(&mut backup, &mut io::sink()).expect("the rest of the backup");
+    assert!(!dump.wait().expect("a child").success());
+    assert_eq!(client.submit_line("FLUSHALL"), Value::ok());
+    cluster.signal(follower, Signal::CONT);
+    assert_healthy(&cluster);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn subscribers_and_monitors_that_do_not_read_cannot_use_up_the_memory() {
+    for (listen, command, bytes, count) in
+        [("SUBSCRIBE news", "PUBLISH", 10_000, 3_000), ("MONITOR", "EXISTS", 15 * MIB, 1)]
+    {
+        let cluster = limited(1);
+        let mut client = cluster.patient_client();
+        store_strings(&mut client, 15);
+        let mut listeners = Vec::from_iter((0..20).map(|_| cluster.patient_client()));
+        listeners.iter_mut().for_each(|listener| drop(listener.submit_line(listen)));
+        let line = format!("{command} news {}", "\x01".repeat(bytes));
+        for reply in pipeline(&mut client, &line, count) {
+            assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
+        }
+        assert_healthy(&cluster);
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn an_endless_pipeline_behind_a_blocked_pop_closes_only_its_connection() {
+    let cluster = limited(1);
+    let mut client = cluster.patient_client();
+    store_strings(&mut client, 16);
+    client.send(&request(&["BLPOP", "empty", "0"])).expect("it is read");
+    let write = request(&["SET", "other", &"x".repeat(MIB)]);
+    assert!((0..300).any(|_| client.send(&write).is_err()));
+    assert_healthy(&cluster);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn tracked_keys_and_subscriptions_cannot_use_up_the_memory() {
+    for command in ["EXISTS", "SUBSCRIBE"] {
+        let cluster = limited(1);
+        store_strings(&mut cluster.patient_client(), 16);
+        let mut client = cluster.patient_client();
+        client.submit_line("HELLO 3");
+        assert_eq!(client.submit_line("CLIENT TRACKING ON"), Value::ok());
+        let mut has_met_limit = false;
+        for round in 0..640 {
+            send_numbered(&mut client, &format!("{command} {round}:#:{}", "x".repeat(4_000)), 100);
+            client.send(&request(&["PING"])).expect("it is read");
+            let replies = std::iter::repeat_with(|| client.read().expect("a reply"));
+            for reply in replies.take_while(|reply| *reply != Value::Simple("PONG".into())) {
+                has_met_limit |= match &reply {
+                    Value::List(parts) => parts[0] == Value::bulk("invalidate"),
+                    Value::Error(text) => text.starts_with("OOM"),
+                    _ => false,
+                };
+            }
+        }
+        assert!(has_met_limit, "{command}");
+        assert_healthy(&cluster);
+    }
 }
 
 #[test]

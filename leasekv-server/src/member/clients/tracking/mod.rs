@@ -39,6 +39,7 @@ use super::request::{ConnectionId, Submitted, Viewers};
 use super::served::Served;
 use crate::redis::keyspace::observing::{Calls, Change};
 use crate::redis::packed::packed_len;
+use crate::redis::request_limits::Limits;
 use crate::redis::{Keyspace, pack, unpack};
 use broadcasts::Broadcasts;
 use footprint::{Footprint, may_have_read};
@@ -319,6 +320,13 @@ impl Tracking {
         self.deliver(replies);
     }
 
+    /// Invalidates the oldest keys if the process has too little memory left for the table.
+    pub(crate) fn fit_into(&mut self, limits: &Limits) {
+        if limits.is_too_much_to_hold(self.table.bytes()) {
+            self.shrink_table_to(self.table.bytes() / 16 * 15);
+        }
+    }
+
     /// Shrinks the table if its limit was lowered, and delivers the pending invalidations.
     pub(crate) fn end_turn(&mut self, replies: &mut Replies) {
         if self.is_on() {
@@ -406,8 +414,12 @@ impl Tracking {
 
     /// Removes and invalidates the oldest keys until the table is within its limits.
     fn shrink_table(&mut self) {
+        self.shrink_table_to(self.max_bytes);
+    }
+
+    fn shrink_table_to(&mut self, max_bytes: usize) {
         let max_keys = Some(self.max_keys.get()).filter(|max| *max > 0).unwrap_or(usize::MAX);
-        while (self.table.len() > max_keys || self.table.bytes() > self.max_bytes)
+        while (self.table.len() > max_keys || self.table.bytes() > max_bytes)
             && let Some((key, readers)) = self.table.remove_oldest()
         {
             self.notify_readers(key, readers.into_iter());

@@ -18,8 +18,8 @@ use super::sentinel;
 use crate::redis::channels::{ChannelKind, Topic};
 use crate::redis::glob::matches;
 use crate::redis::op::Op;
+use crate::redis::request_limits::Limits;
 use crate::redis::{Error, Protocol, Reply, Spec};
-use crate::server::config::settings::Settings;
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::leave;
@@ -88,6 +88,9 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
                 "ERR a client can subscribe to names of up to {MAX_NAME_BYTES} bytes, which take up to {limit} bytes of \
                  memory together (--max-buffers)"
             )));
+        }
+        if shared.keyspace().process_limits().is_too_much_to_hold(*bytes + added) {
+            return Err(Error::constant("OOM the server has no memory left for more subscriptions of this client"));
         }
         for name in names {
             let name = Arc::<[u8]>::from(*name);
@@ -172,7 +175,8 @@ pub fn announce(before: Id, shared: &Shared) {
 ///
 /// Replies can be limited by pausing the client's requests, but pushed messages are caused by other clients. So a
 /// receiver that reads too slowly is disconnected. That happens if its unread messages exceed [`MAX_UNREAD_BYTES`], or
-/// if all clients together exceed `--max-buffers` and this client uses more than its fair share.
+/// if all clients together exceed `--max-buffers` or what the process has left, and this client uses more than its fair
+/// share.
 #[derive(Debug)]
 pub(crate) struct PushBudget {
     /// The value of `--max-buffers`.
@@ -181,14 +185,17 @@ pub(crate) struct PushBudget {
     used: usize,
     /// Each client's fair share of `max_bytes`. It applies only once `used` exceeds `max_bytes`.
     fair_share: usize,
+    clients: usize,
+    limits: Arc<Limits>,
     /// The indices of the connections that must be closed, because they have missed a message.
     pub(crate) slow: BTreeSet<usize>,
 }
 
 impl PushBudget {
-    pub(crate) fn new(connections: &Connections, settings: &Settings) -> PushBudget {
-        let (max_bytes, used) = (settings.max_buffer_bytes, connections.buffer_usage.replies);
-        PushBudget { max_bytes, used, fair_share: max_bytes / connections.clients.max(1), slow: BTreeSet::new() }
+    pub(crate) fn new(shared: &Shared) -> PushBudget {
+        let (max_bytes, used) = (shared.settings.max_buffer_bytes, shared.connections.buffer_usage.replies);
+        let (clients, limits) = (shared.connections.clients.max(1), Arc::clone(shared.keyspace().process_limits()));
+        PushBudget { max_bytes, used, fair_share: max_bytes / clients, clients, limits, slow: BTreeSet::new() }
     }
 
     /// Calls `write` to add a message to a client's output. If the client's unread messages then exceed a limit, its
@@ -242,6 +249,9 @@ impl PushBudget {
             false if self.used > self.max_bytes && own > self.fair_share => {
                 format!("all clients together exceed --max-buffers of {}", self.max_bytes)
             }
+            false if own > self.used / self.clients && self.limits.is_too_much_to_hold(self.used) => {
+                "the server has no memory left for them".to_owned()
+            }
             false => return None,
         };
         Some(format!("it has {unread} bytes of unread messages, and {limit}"))
@@ -253,8 +263,8 @@ impl PushBudget {
 /// because the keyspace has dropped a notification for them. The keyspace drops notifications if there are too many at
 /// once, or while this member catches up.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
+    let mut budget = PushBudget::new(shared);
     let (mut registry, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
-    let mut budget = PushBudget::new(connections, &shared.settings);
     for (connection_id, reason) in std::mem::take(&mut registry.missed) {
         if let Some(client) = connections.by_id(connection_id).and_then(Connection::client_mut) {
             client.closing_reason = Some(reason.to_string());

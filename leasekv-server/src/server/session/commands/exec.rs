@@ -28,7 +28,8 @@ use leasekv::consensus::Time;
 pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let mut transaction = transactions::end(caller.client)?;
     transaction.apply_new_rights(caller, shared);
-    let shown = shared.connections.monitors.are_present().then(|| monitor::transaction_lines(caller, &transaction));
+    let shown =
+        shared.connections.monitors.are_present().then(|| monitor::transaction_lines(caller, &transaction, shared));
     // A `CLIENT TRACKING` or `CLIENT CACHING` inside the transaction may change tracking between two reads, but the
     // whole request has only one setting. Track all reads if any might need it: an extra invalidation is harmless,
     // while a missing one leaves a stale cache.

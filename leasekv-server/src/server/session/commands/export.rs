@@ -155,6 +155,13 @@ impl Receiver {
     }
 }
 
+/// Aborts the dumps that are being sent. Returns whether there was any.
+pub(crate) fn abort_all() -> bool {
+    let receivers = receivers();
+    receivers.iter().for_each(Receiver::disconnect);
+    !receivers.is_empty()
+}
+
 /// If the client has requested an export, starts a thread that sends the keys. The caller must have removed the
 /// connection from [`Connections`](crate::server::session::connections::Connections).
 pub fn send(connection: Connection, registry: &Registry) {

@@ -56,14 +56,14 @@ pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) 
 
 /// Shows a request to the monitors, followed by any commands that scripts have called in the meantime.
 pub(crate) fn show_request(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared) {
-    if let Some(text) = line(caller.client.database, caller.from, spec, args) {
+    if let Some(text) = line(caller.client.database, caller.from, spec, args, shared) {
         show_for_caller([text].into(), None, caller, shared);
     }
     show_script_calls(shared);
 }
 
 /// Encodes the lines for the commands of a transaction.
-pub(crate) fn transaction_lines(caller: &Caller<'_>, transaction: &Transaction) -> Vec<Vec<u8>> {
+pub(crate) fn transaction_lines(caller: &Caller<'_>, transaction: &Transaction, shared: &Shared) -> Vec<Vec<u8>> {
     let Ok((_, request)) = transaction.request(&[]) else { return Vec::new() };
     let (mut database, mut lines) = (caller.client.database, Vec::new());
     for (_, args) in commands(&request) {
@@ -72,7 +72,7 @@ pub(crate) fn transaction_lines(caller: &Caller<'_>, transaction: &Transaction) 
             if spec.op == Op::Select {
                 database = parse_number(args[1]).unwrap_or(database);
             }
-            lines.extend(line(database, caller.from, spec, args));
+            lines.extend(line(database, caller.from, spec, args, shared));
         }
     }
     lines
@@ -106,7 +106,7 @@ fn show_script_calls(shared: &mut Shared) {
     for (viewers, calls) in shared.node.member.take_calls() {
         for (spec, args) in calls.iter() {
             let (database, args) = split_prefix(&args);
-            if let Some(text) = line(database, "lua", spec, args) {
+            if let Some(text) = line(database, "lua", spec, args, shared) {
                 show(Lines { texts: [text].into(), viewers, sender: None, transaction: None }, shared);
             }
         }
@@ -159,7 +159,7 @@ fn release(shared: &mut Shared) {
 /// Writes lines to the monitors that may see them. Skips the client that sent the request, and the connection that is
 /// being served.
 fn send(lines: &Lines, shared: &mut Shared) {
-    let mut budget = PushBudget::new(&shared.connections, &shared.settings);
+    let mut budget = PushBudget::new(shared);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
     budget.slow = monitors.slow;
     let receivers = monitors.ids.iter().filter(|id| Some(**id) != lines.sender);
@@ -192,13 +192,21 @@ pub(crate) fn end_turn(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<
     slow
 }
 
-/// Encodes the line for a command. As in Redis, administrative commands have none.
-fn line(database: usize, from: impl Display, spec: &Spec, args: &[&[u8]]) -> Option<Vec<u8>> {
+/// Encodes the line for a command. As in Redis, administrative commands have none. If the process lacks the memory for
+/// the arguments, the line has only their size.
+fn line(database: usize, from: impl Display, spec: &Spec, args: &[&[u8]], shared: &Shared) -> Option<Vec<u8>> {
     if spec.properties.is_admin {
         return None;
     }
     let now = unix_time();
     let mut line = format!("+{}.{:06} [{database} {from}]", now.as_secs(), now.subsec_micros()).into_bytes();
+    let bytes: usize = args.iter().map(|arg| arg.len()).sum();
+    // Escaping makes up to four bytes of one. The line is copied when it grows, and again for each monitor.
+    let needed = 4 * bytes * (2 + shared.connections.monitors.ids.len());
+    let is_too_long = shared.keyspace().process_limits().is_too_much_to_hold(2 * needed);
+    let summary = is_too_long.then(|| format!("({} bytes)", bytes - args[0].len()));
+    let shortened = summary.as_ref().map(|summary| [args[0], summary.as_bytes()]);
+    let args = shortened.as_ref().map_or(args, |it| &it[..]);
     for (at, arg) in args.iter().enumerate() {
         line.extend_from_slice(b" \"");
         escape(if is_secret(spec, args, at) { b"(redacted)" } else { arg }, &mut line);
