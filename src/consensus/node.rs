@@ -314,6 +314,10 @@ impl<C: Command> Consensus<C> {
         if let Role::Leader(leader) = &mut self.role {
             let replicator = &mut leader.replicator;
             replicator.send_along(&mut self.core, route, response_wanted, in_doubt);
+            // Two reasons can call for the same append at one instant, such as a refusal and a new entry.
+            if self.core.outbox.split_last().is_some_and(|(last, earlier)| earlier.contains(last)) {
+                self.core.outbox.pop();
+            }
         }
     }
 

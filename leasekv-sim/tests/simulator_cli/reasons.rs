@@ -14,8 +14,14 @@ struct Line {
 
 /// The log of each replica, in a few runs with crashes, partitions and lost messages.
 fn logs() -> Vec<Vec<Line>> {
-    let runs =
-        [("crash-3", "7"), ("advanced-4", "1"), ("advanced-2", "5"), ("partition-3", "2"), ("advanced-2", "700007")];
+    let runs = [
+        ("crash-3", "7"),
+        ("advanced-4", "1"),
+        ("advanced-2", "5"),
+        ("partition-3", "2"),
+        ("advanced-2", "700007"),
+        ("replicas-3", "700000"),
+    ];
     let logs = runs.into_iter().flat_map(|(test, seed)| {
         let mut command = child::command(simulator());
         command.env("RUST_LOG", "debug").args([test, "--virtual", "--seed", seed, "-c"]);
