@@ -17,7 +17,8 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             the_term_of_an_entry_is_not_taken_for_the_senders,
             a_new_leader_that_commits_nothing_is_not_said_to_wait_for_the_dead,
             an_early_ok_is_not_blamed_for_a_put_that_the_new_leader_has,
-            a_class_that_nothing_uses_is_not_shown
+            a_class_that_nothing_uses_is_not_shown,
+            a_role_is_no_use_of_the_class_with_its_name
         ]
     ))
 }
@@ -198,5 +199,27 @@ class Replica:";
         let student = Student::new(CLASS, &[("class Replica:", abandoned), mistake]);
         let output = student.play(&json!({"requests": 10}));
         assert_says(why(&output), &[" in on_vote, replica "], &["promote", "old_main", "{message['src']}"]);
+    }
+}
+
+fn a_role_is_no_use_of_the_class_with_its_name() {
+    for role in ["'Candidate'", "Role.Candidate"] {
+        let classes = format!(
+            "class Role:
+    Candidate = 'Candidate'
+
+class Candidate:
+    def enter(self):
+        self.role = {role}
+
+class Replica:"
+        );
+        let edits = [
+            ("class Replica:", &*classes),
+            ("self.role, self.leader = \"candidate\", BROADCAST", "self.leader = BROADCAST"),
+            ("\"candidate\"", role),
+        ];
+        let output = Student::new(CLASS, &edits).play(&json!({"requests": 10}));
+        assert_says(why(&output), &[" in on_vote, replica "], &["enter"]);
     }
 }

@@ -84,14 +84,25 @@ impl<'a> Code<'a> {
         let is_import = |it: &Statement| it.text.starts_with("import ") || it.text.starts_with("from ");
         let mut pending = Vec::from_iter(used.iter().copied());
         let mut names_in: HashMap<&str, Vec<&str>> = HashMap::new();
+        let classes: BTreeSet<&str> = self.statements().map(|it| &*it.class).filter(|it| !it.is_empty()).collect();
         for statement in self.statements().filter(|it| !it.is_silent && !is_import(it)) {
-            let names = statement.text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            names_in.entry(owner(statement)).or_default().extend(names);
+            let names = names_in.entry(owner(statement)).or_default();
+            // A `class` line and a `def` have no parts.
+            if statement.parts.is_empty() {
+                names.extend(statement.text.split(|letter: char| !letter.is_alphanumeric() && letter != '_'));
+            }
+            // Neither the string "Leader" nor the constant `Role.Leader` names a class `Leader`.
+            for path in statement.names(Role::Read).chain(statement.names(Role::Call)) {
+                match path.split_once('.') {
+                    Some((class, _)) if classes.contains(class) => names.push(class),
+                    _ => names.extend(path.split('.')),
+                }
+            }
         }
         while let Some(user) = pending.pop() {
             pending.extend(names_in.remove(user).into_iter().flatten().filter(|name| used.insert(*name)));
         }
-        self.statements().map(|it| &*it.class).filter(|class| !class.is_empty() && !used.contains(class)).collect()
+        &classes - &used
     }
 
     pub(super) fn locations(&self, stack: StackNumber) -> &'a [SourceLocation] {
