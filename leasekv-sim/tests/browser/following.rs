@@ -172,5 +172,12 @@ fn the_keyboard_leads_to_a_step_and_back() {
     browser.type_into(":focus", ESCAPE);
     assert_eq!(browser.text("#showing"), NOTHING_CHOSEN);
     assert_eq!(browser.run("return document.activeElement.id"), "panel");
+
+    for start in [REQUEST_LINK, "#only"] {
+        browser.click(REQUEST_LINK);
+        browser.click(start);
+        browser.type_into(":focus", ESCAPE);
+        assert_eq!(browser.text("#showing"), NOTHING_CHOSEN, "{start}");
+    }
     assert_eq!(browser.console_errors(), json!([]));
 }

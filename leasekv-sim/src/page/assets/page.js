@@ -545,7 +545,8 @@
   drawSelection();
   showOverview();
 
-  panel.addEventListener("keydown", (event) => { if (event.key === "Escape") unfollow(); });
+  // Following may have begun anywhere on the page, so Esc ends it wherever the focus is. The source has its own use for Esc.
+  document.addEventListener("keydown", (event) => { if (event.key === "Escape" && !event.defaultPrevented) unfollow(); });
   canvas.addEventListener("keydown", (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     const keys = {
@@ -556,7 +557,6 @@
       n: () => next(1), p: () => next(-1), N: () => next(1), P: () => next(-1),
       l: () => nextLane(1), L: () => nextLane(-1), f: followSelected, F: followSelected,
       s: code.focus, S: code.focus,
-      Escape: unfollow,
     };
     if (keys[event.key]) {
       event.preventDefault();

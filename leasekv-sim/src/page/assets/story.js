@@ -16,7 +16,7 @@ L.story = (model, plots, told, hooks) => {
     untold.slice(1, 4).forEach((event) => {
       lines.push(el("li", { class: "bad" }, `✗ ${event.violation.name} at `, go(event), `: ${event.violation.text}`));
     });
-    if (untold.length > 4) lines.push(el("li", { class: "bad" }, `✗ and ${untold.length - 4} more violations`));
+    if (untold.length > 4) lines.push(el("li", { class: "bad" }, `✗ and ${plural(untold.length - 4, "more violation")}`));
     if (!data.end.complete && !data.violations.length) {
       // List no errors for an interrupted run, because the interruption itself may have caused them.
       lines.push(el("li", { class: "bad" }, `‖ The run was interrupted at ${L.seconds(end, 3e10)} and is not judged.`));
