@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 const CALLS: &str =
     "/^(open|mkdir|link|unlink|rename|p?write|ftruncate|copy_file_range|fsync|fdatasync|sync_file_range)";
 
-/// The file that holds space while the disk is low.
+/// The file that bounds the log while the disk is low on space.
 pub(super) const NOTE: &str = "snapshot-000000000000.tmp";
 
 pub(super) struct Trace {

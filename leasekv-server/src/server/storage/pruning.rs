@@ -9,8 +9,8 @@
 //!    be restored from it.
 //! 2. **Age:** it ended more than `--keep-history` ago.
 //! 3. **Size:** the later generations alone fill `--max-history`.
-//! 4. **Space:** the server needs the space for a write, or less than the *minimum free space* (at most 64 MiB) is
-//!    left.
+//! 4. **Space:** the server needs the space for a write, other members that may share the disk need it, or less than
+//!    the *minimum free space* (at most 64 MiB) is left.
 //! 5. **Space for other programs:** the disk is fairly full, and the history is larger than the free space.
 //!
 //! A mistake must not remove the very generation that is needed to undo it. For example, after a flush of 10 GB of

@@ -284,6 +284,34 @@ fn a_member_is_needed_if_it_is_the_sole_voter_or_the_cluster_stays_low_on_space(
 }
 
 #[test]
+fn the_history_makes_room_for_other_members_while_the_cluster_stays_low_on_space() {
+    for (peers, is_cluster_low, is_kept) in [(&[Id(2)][..], false, true), (&[], true, true), (&[Id(2)], true, false)] {
+        let data = tempfile::tempdir().expect("a directory");
+        let retention = Retention { time: Duration::from_secs(60), max_bytes: None };
+        let files = GuardedFiles::lock(data.path(), retention).expect("a directory");
+        let watcher = Arc::new(Watcher { guard: Some(files.guard()), ..Watcher::default() });
+        // No disk has room for a snapshot of these keys.
+        let mut space =
+            DiskSpace { directory: data.path().to_owned(), watcher, keyspace_bytes: 1 << 60, ..DiskSpace::endless() };
+        let owner = DirectoryOwner { cluster: 1, replica: Id(1), seed: None };
+        let opened = Directory::open_in(files, owner, Settings::with_segment_bytes(10_000), |_| Ok(()));
+        let (mut directory, _) = opened.expect("it is new");
+        for index in 1..=2 {
+            let mut batch = Batch::new();
+            batch.append_entry(index, 1, &[7; 20_000]);
+            directory.write([&batch]).expect("a disk");
+        }
+        directory.begin_snapshot(&SnapshotMeta { index: 2, term: 1, extra: Vec::new() }).expect("a disk");
+        directory.finish_snapshot(ValidLog::EntriesAfter).expect("a disk");
+        for ms in [0, 500] {
+            space.track_need(at(ms), &Members::new(Id(1), peers), is_cluster_low);
+        }
+        space.measure_now();
+        assert_eq!(space.history().bytes > 0, is_kept, "{peers:?}, {is_cluster_low}");
+    }
+}
+
+#[test]
 fn a_disk_is_being_filled_if_it_loses_a_sixteenth_of_the_reserve_and_lacks_room_for_two_snapshots() {
     let mut space = protected_with(1_000 * MIB);
     space.turn(100, 1_728 * MIB, 0, KEY_BYTES);
