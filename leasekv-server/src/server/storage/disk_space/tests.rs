@@ -20,7 +20,7 @@ impl DiskSpace {
     /// Measures the disk as if it had `free` bytes left.
     pub(in crate::server::storage) fn measure_as(&self, free: u64) {
         let (space, list) = (Space { free, total: u64::MAX }, || self.watcher.list(&self.directory));
-        self.watcher.measure(&self.directory, HistorySummary::default(), list, |_| Some(space));
+        self.watcher.publish(self.watcher.measure(&self.directory, HistorySummary::default(), list, |_| Some(space)));
     }
 
     /// Applies the rules for ext4 and XFS.
@@ -99,6 +99,27 @@ fn replaced_files_do_not_count_as_free_while_a_copy_has_links_of_them() {
             fs::hard_link(data.path().join(name), data.path().join(format!("saved-{name}"))).expect("a link");
             assert_eq!(free(), left, "{time:?}");
         }
+    }
+}
+
+#[test]
+fn a_measurement_waits_a_little_for_the_space_of_removed_files() {
+    for (stale_readings, expected) in [(2, 150_000), (usize::MAX, 50_000)] {
+        let data = tempfile::tempdir().expect("a directory");
+        let retention = Retention { time: Duration::ZERO, max_bytes: None };
+        let guard = GuardedFiles::lock(data.path(), retention).expect("a directory").guard();
+        if guard.note.is_none() {
+            return;
+        }
+        let watcher = Watcher { guard: Some(guard), ..Watcher::default() };
+        let files = FileSizes { log_bytes: 100_000, ..FileSizes::default() };
+        watcher.publish(Measurement { free_bytes: 50_000, files, ..Measurement::default() });
+        let readings = std::cell::Cell::new(0);
+        watcher.examine_with(data.path(), |_| {
+            let is_stale = readings.replace(readings.get() + 1) < stale_readings;
+            Some(Space { free: if is_stale { 50_000 } else { 150_000 }, total: u64::MAX })
+        });
+        assert_eq!(watcher.measurement().free_bytes, expected);
     }
 }
 
