@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import re
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -489,7 +490,8 @@ def random_faults_beside_release(run: Run) -> str:
 def trap(cluster: Supervised, load: Load, servers: list[Server]) -> None:
     """Lets the log grow, then shrinks the disks of `servers` until no snapshot fits. They stay large enough for the keys."""
     with load.running():
-        load.write(KEYS, Writes())
+        # A write takes slightly less space in the log than its key counts for.
+        load.write(KEYS + MIB, Writes())
     cluster.wait_until_healthy()
     cluster.stop(*servers)
     for server in servers:
@@ -609,6 +611,20 @@ def filling_beside_release(run: Run) -> str:
     return result
 
 
+def unthrottled_writes(run: Run) -> None:
+    """On disks of the recommended size that only the servers use, no measurement may be mistaken for another program."""
+    keys, reserve = 64 * MIB, 26 * MIB
+    cluster, load = run.start_with_keys(3, 3 * keys + reserve, keys, reserve=reserve)
+    leader, names = cluster.wait_until_healthy(), itertools.cycle(load.keys[LARGE])
+    while load.accepted_bytes < 12 * keys and not load.refusals:
+        with suppress(OSError), closing(cluster.connect(leader.host, 5)) as connection:
+            load.send(connection, list(itertools.islice(names, 32)), Writes(by_script=False))
+        leader = cluster.wait_for("a leader", cluster.leader)
+    expect(not load.refusals, f"a write is refused: {cluster.describe(leader)}")
+    expect(not cluster.exits, "a member has exited")
+    expect_recovery(cluster, load)
+
+
 def locks_and_deletions_while_low(run: Run) -> None:
     cluster, load = run.start_with_keys(3, DISK, KEYS)
     renew = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('PEXPIRE', KEYS[1], 600000) end"
@@ -726,6 +742,7 @@ SCENARIOS = {
         Scenario(trapped_server_is_restored, EVERYWHERE),
         Scenario(trapped_follower_is_emptied, EVERYWHERE),
         Scenario(trapped_cluster_gets_space, EVERYWHERE),
+        Scenario(unthrottled_writes),
         Scenario(locks_and_deletions_while_low),
         Scenario(filling_beside_release, needs_release=True),
         Scenario(files_beside_release, EVERYWHERE, needs_release=True),
