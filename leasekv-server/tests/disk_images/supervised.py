@@ -89,6 +89,13 @@ class Supervised(Cluster):
             self.check_alive()
             time.sleep(min(left, 0.05))
 
+    def begin_command(self, *words: str) -> subprocess.Popen[str]:
+        """Also waits for the command, which may itself wait for a member that must be restarted."""
+        command, deadline = super().begin_command(*words), time.monotonic() + self.patience
+        while command.poll() is None and time.monotonic() < deadline:
+            self.sleep(0.05)
+        return command
+
     def is_ready(self, server: Server) -> bool:
         url = f"http://{server.host.ip}:{HTTP_PORT}/ready"
         with suppress(OSError), build_opener(ProxyHandler({})).open(url, timeout=2):
