@@ -104,6 +104,25 @@ fn the_keys_may_take_half_of_the_least_limit_unless_the_option_says_otherwise() 
 }
 
 #[test]
+fn the_default_for_the_keys_does_not_lower_the_buffers() {
+    let cluster = limited(1);
+    // The error for an overlong name has the value of `--max-buffers`.
+    cluster.client(0).submit(&["SUBSCRIBE", &"x".repeat(5_000)]).assert_contains(&format!(" {} bytes", 256 * MIB));
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn without_a_limit_for_the_keys_writes_get_oom_when_the_process_is_full() {
+    let mut cluster = limited(1);
+    restart_under(LIMIT, &mut cluster, &["--max-memory", "0"]);
+    assert_healthy(&cluster);
+    let mut client = cluster.patient_client();
+    let replies = Vec::from_iter((0..40).map(|number| client.submit_line(&format!("SETRANGE k{number} 15999999 x"))));
+    replies[39].assert_starts_with("OOM");
+    assert_healthy(&cluster);
+}
+
+#[test]
 fn a_member_with_peers_warns_of_a_limit_for_keys_that_the_machine_cannot_hold() {
     let mut cluster = Cluster::with_data(2, &["--max-memory", "1000000gb"]);
     cluster.await_log(0, "is below 3.5 times --max-memory");
