@@ -157,6 +157,15 @@ fn a_single_server_gets_a_second_voter_only_once_its_options_name_one() {
 }
 
 #[test]
+fn a_single_server_that_lists_only_itself_in_peers_gets_no_second_voter() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.terminate(0);
+    cluster.restart_with(0, &["--peers", &format!("1={}", cluster.address(0))]);
+    cluster.join();
+    cluster.assert_member_fails("add 2", 1, "in place of `id` and `peers`");
+}
+
+#[test]
 fn a_single_server_without_a_list_can_be_replaced() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.join();

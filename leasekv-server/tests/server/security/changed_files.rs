@@ -207,6 +207,21 @@ fn a_users_file_that_is_cut_short_grants_nothing_and_status_says_so() {
 }
 
 #[test]
+fn a_users_file_that_is_cut_short_during_the_start_is_not_loaded() {
+    const CUT: &str = "user default on\nuser app on >one ~* +@all";
+    let secret = Secret::new(|to| write(to, &[("first", "first"), ("users", &format!("{CUT} -flushall\n"))]));
+    let (password, users) = (format!("--password-file={}", secret.path("first")), secret.path("users"));
+    let mut cluster = Cluster::start(1, &[&password, "--users-file", &users, "--reload-on-change"]);
+    let new = cluster.add(free_addresses(1)[0]);
+    cluster.kill(0);
+    cluster.spawn(new, &["--join", &cluster.address(0).to_string()]);
+    cluster.await_log(new, "waiting to join");
+    fs::write(&users, CUT).expect("a file");
+    cluster.restart(0);
+    cluster.await_log(new, "it has lost its final newline");
+}
+
+#[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_password_from_a_pipe_is_no_failure_until_a_file_of_its_group_changes() {
     let secret = Secret::new(|directory| write(directory, &[("second", ""), ("users", USERS)]));
