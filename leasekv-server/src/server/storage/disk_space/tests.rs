@@ -373,6 +373,12 @@ fn a_write_waits_for_a_snapshot_only_if_it_could_take_its_room() {
     assert_eq!([80 * MIB, 80 * MIB + 1].map(|bytes| space.admit(bytes, 0)), [tight(false, true), tight(false, false)]);
 }
 
+#[test]
+fn the_leaders_snapshot_is_stored_at_once_only_if_it_fits() {
+    let are_stored = [4 * MIB, 4 * MIB - 1].map(|room| protected_with(room).admit_snapshot() == Admission::Store);
+    assert_eq!(are_stored, [true, false]);
+}
+
 /// A follower's keys can grow until its disk is beyond the bound, although a snapshot still fits.
 #[test]
 fn small_writes_do_not_wait_while_a_snapshot_fits() {
