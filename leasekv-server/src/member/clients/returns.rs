@@ -189,3 +189,27 @@ impl Returns {
         std::mem::take(&mut self.unsent).into_iter().rev()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::{Protocol, Reply, look_up};
+
+    /// Another leader's entry may have another client's pop at the same index and offset.
+    #[test]
+    fn an_orphan_is_returned_only_if_its_own_entry_is_applied() {
+        let (push, pop): ([&[u8]; 3], [&[u8]; 3]) = ([b"rpush", b"l", b"a"], [b"blpop", b"l", b"0"]);
+        let mut keyspace = Keyspace::latest(1);
+        keyspace.write(look_up(&push).expect("a command"), &push, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+        let orphan = Submitted { is_returnable: true, ..Submitted::of(1, &pop) };
+        let id = |term, index| LogId { term: Term(term), index: Index(index) };
+        for (applied, count) in [(id(2, 5), 1), (id(3, 5), 0), (id(1, 5), 0), (id(2, 4), 0), (id(2, 6), 0)] {
+            let mut returns = Returns::default();
+            returns.note_logging(&orphan, Term(2), 0);
+            returns.note_logged(id(2, 5));
+            returns.begin_entry(applied);
+            returns.before_write(orphan.spec, &pop, None, &keyspace);
+            assert_eq!(returns.take_unsent().count(), count, "{applied}");
+        }
+    }
+}

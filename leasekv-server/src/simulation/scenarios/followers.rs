@@ -89,6 +89,19 @@ fn subscribers_count_until_their_member_must_have_closed_them() {
 }
 
 #[test]
+fn the_subscribers_of_a_member_whose_process_has_ended_count_no_longer() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let (subscriber, asker) = (world.connect_standalone((leader + 1) % 3), world.connect_standalone(leader));
+    ask(&mut world, subscriber, &["SUBSCRIBE lock"]);
+    world.run_for(SECOND);
+    assert!(ask(&mut world, asker, &["PUBSUB NUMSUB lock"]).ends_with(":1\r\n"));
+    world.cluster.crash((leader + 1) % 3);
+    world.run_for(2 * SECOND);
+    assert!(ask(&mut world, asker, &["PUBSUB NUMSUB lock"]).ends_with(":0\r\n"));
+}
+
+#[test]
 fn the_leader_drops_a_followers_scripts_of_closed_connections_after_the_time_limit() {
     let mut world = quiet_world(1, Plan { has_deadlines: true, ticks_us: &[5_000], ..Plan::default() });
     let leader = world.cluster.leader();

@@ -105,7 +105,7 @@ fn after_the_time_limit_the_waiting_scripts_of_closed_connections_are_dropped_wi
 }
 
 #[test]
-fn a_restart_warns_of_no_flush_again() {
+fn a_restart_warns_of_no_old_flush_again_but_of_each_new_one() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.submit_with_retries(&["FLUSHALL"]);
     for position in 0..3 {
@@ -115,5 +115,8 @@ fn a_restart_warns_of_no_flush_again() {
         cluster.submit_with_retries(&["SET", "after", &position.to_string()]);
         cluster.await_value(position, "after", &position.to_string());
         assert!(cluster.log(position).matches("has run FLUSHALL").count() <= 1, "{}", cluster.log(position));
+        let flush = format!("redis.call('SELECT', {position}) redis.call('FLUSHDB')");
+        cluster.submit_with_retries(&["EVAL", &flush, "0"]);
+        cluster.await_log(position, &format!("has run FLUSHDB of database {position}"));
     }
 }
