@@ -131,7 +131,9 @@ fn followers_may_ignore_a_leader_that_never_steps_down() {
 }
 
 fn the_term_of_an_entry_is_not_taken_for_the_senders() {
-    for [own, previous] in [["currentTerm", "prefixTerm"], ["rpc_term", "p_term"], ["t", "baseTerm"]] {
+    for [own, previous] in
+        [["currentTerm", "prefixTerm"], ["rpc_term", "p_term"], ["t", "baseTerm"], ["term", "leaderTerm"]]
+    {
         let source = CLASS.replace("term=self.term", &format!("{own}=self.term")).replace("prevLogTerm", previous);
         let source = source.replace("message[\"term\"]", &format!("message['{own}']"));
         let student = Student::new(&source, &[("[-self.majority]", "[0]"), REDIRECTS_SLOWLY]);
