@@ -38,6 +38,11 @@ pub(super) fn check(settings: &Settings, safeguards: Safeguards) -> Result<(), F
         ))
         .into());
     }
+    if data.is_symlink() && data.try_exists().is_ok_and(|is| !is) {
+        return Err(Fatal::transient(refusal(
+            "it is a link to a directory that does not exist. Mount its volume, or create that directory",
+        )));
+    }
     // A missing parent is the usual sign of a volume that is not mounted. A server with peers is safe without this
     // check, because it asks them before it serves. The error is transient, so that systemd retries.
     if let Some(parent) = data.parent().filter(|it| is_alone && it.is_absolute() && it.try_exists().is_ok_and(|is| !is))
@@ -69,7 +74,10 @@ pub(super) fn guard_open_store(settings: &mut Settings, safeguards: Safeguards, 
     }
     match has_peers {
         _ if !has_unguarded_cluster_port(settings, safeguards) => {}
-        true => warn!("every local user can read and change all keys at --listen {}. {SET_PASSWORD}", settings.listen),
+        true => warn!(
+            "every local user can read and change all keys at --listen {}. {SET_PASSWORD}, and restart them together",
+            settings.listen
+        ),
         false => settings.share_standalone_passwords(),
     }
 }
@@ -82,7 +90,7 @@ fn has_unguarded_cluster_port(settings: &Settings, safeguards: Safeguards) -> bo
 /// Whether a path has a placeholder that a shell, a template engine or systemd was meant to replace.
 fn has_variable(path: &str) -> bool {
     let starts_name = |text: &str| text.starts_with(|it: char| it.is_ascii_alphabetic() || "_{(".contains(it));
-    path.starts_with('~')
+    path.starts_with(['~', '{', '<', '@', '`'])
         || ["{{", "<%"].iter().any(|mark| path.contains(mark))
         || path.split('$').skip(1).any(starts_name)
         || path.split('/').filter_map(|name| name.strip_prefix('%')).any(starts_name)
@@ -113,7 +121,8 @@ mod tests {
         for path in ["${DATA}", "$DATA/kv", "/srv/$(POD)", "{{ data_dir }}", "/a/<%= b %>", "%S/kv", "/a/%i", "~/kv"] {
             assert!(has_variable(path), "{path}");
         }
-        for path in ["data", "/mnt/c$/kv", "/a/5$", "/jobs/feature%2Fa", "/a/b~1", "/a/{b}"] {
+        assert!(["{data_dir}", "{% a %}", "<data>", "@DATA@", "`pwd`/kv"].into_iter().all(has_variable));
+        for path in ["data", "/a/@b", "/mnt/c$/kv", "/a/5$", "/jobs/feature%2Fa", "/a/b~1", "/a/{b}"] {
             assert!(!has_variable(path), "{path}");
         }
     }

@@ -42,6 +42,30 @@ fn a_single_server_creates_no_store_below_a_missing_directory() {
 }
 
 #[test]
+fn a_link_to_a_missing_volume_is_named() {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::os::unix::fs::symlink("volume/kv", directory.path().join("link")).expect("a link");
+    let said = refusal(directory.path(), "--data link");
+    assert!(said.contains("Mount its volume"), "{said}");
+}
+
+/// Earlier releases created such stores, and they must survive an upgrade.
+#[test]
+fn an_existing_store_is_used_although_its_path_has_a_variable() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.terminate(0);
+    let data = cluster.data_dir(0).with_file_name("${DATA_DIR}");
+    fs::rename(cluster.data_dir(0), &data).expect("a directory");
+    // A later `--data` is refused, so the shell rewrites the harness's value, which is the fifth word.
+    cluster.set_shell_prelude(&format!(
+        "p=$1 a=$3; shift 5; set -- \"$p\" --listen \"$a\" --data '{}' \"$@\";",
+        data.display()
+    ));
+    cluster.restart(0);
+    assert_eq!(cluster.submit_with_retries(&["DBSIZE"]), Value::Integer(1));
+}
+
+#[test]
 fn no_store_is_created_at_a_variable_that_was_not_expanded() {
     let directory = tempfile::tempdir().expect("a directory");
     for (kind, data) in KINDS.into_iter().zip(["${DATA_DIR}", "{{ data_dir }}", "$DATA/kv", "kv/$(POD)", "~/kv"]) {
