@@ -2,7 +2,6 @@
 
 use super::state::Peers;
 use crate::redis::keyspace::clock::FIRST_VERSION;
-use leasekv::id::Id;
 
 impl Peers {
     /// The latest version of the log format that all members are known to support.

@@ -20,7 +20,7 @@ impl DiskSpace {
     /// Measures the disk as if it had `free` bytes left.
     pub(in crate::server::storage) fn measure_as(&self, free: u64) {
         let (space, list) = (Space { free, total: u64::MAX }, || self.watcher.list(&self.directory));
-        self.watcher.measure(&self.directory, HistorySummary::default(), list, |_| Some(space));
+        self.watcher.publish(self.watcher.measure(&self.directory, HistorySummary::default(), list, |_| Some(space)));
     }
 
     /// Applies the rules for ext4 and XFS.
@@ -99,6 +99,27 @@ fn replaced_files_do_not_count_as_free_while_a_copy_has_links_of_them() {
             fs::hard_link(data.path().join(name), data.path().join(format!("saved-{name}"))).expect("a link");
             assert_eq!(free(), left, "{time:?}");
         }
+    }
+}
+
+#[test]
+fn a_measurement_waits_a_little_for_the_space_of_removed_files() {
+    for (stale_readings, expected) in [(2, 150_000), (usize::MAX, 50_000)] {
+        let data = tempfile::tempdir().expect("a directory");
+        let retention = Retention { time: Duration::ZERO, max_bytes: None };
+        let guard = GuardedFiles::lock(data.path(), retention).expect("a directory").guard();
+        if guard.note.is_none() {
+            return;
+        }
+        let watcher = Watcher { guard: Some(guard), ..Watcher::default() };
+        let files = FileSizes { log_bytes: 100_000, ..FileSizes::default() };
+        watcher.publish(Measurement { free_bytes: 50_000, files, ..Measurement::default() });
+        let readings = std::cell::Cell::new(0);
+        watcher.examine_with(data.path(), |_| {
+            let is_stale = readings.replace(readings.get() + 1) < stale_readings;
+            Some(Space { free: if is_stale { 50_000 } else { 150_000 }, total: u64::MAX })
+        });
+        assert_eq!(watcher.measurement().free_bytes, expected);
     }
 }
 
@@ -284,6 +305,34 @@ fn a_member_is_needed_if_it_is_the_sole_voter_or_the_cluster_stays_low_on_space(
 }
 
 #[test]
+fn the_history_makes_room_for_other_members_while_the_cluster_stays_low_on_space() {
+    for (peers, is_cluster_low, is_kept) in [(&[Id(2)][..], false, true), (&[], true, true), (&[Id(2)], true, false)] {
+        let data = tempfile::tempdir().expect("a directory");
+        let retention = Retention { time: Duration::from_secs(60), max_bytes: None };
+        let files = GuardedFiles::lock(data.path(), retention).expect("a directory");
+        let watcher = Arc::new(Watcher { guard: Some(files.guard()), ..Watcher::default() });
+        // No disk has room for a snapshot of these keys.
+        let mut space =
+            DiskSpace { directory: data.path().to_owned(), watcher, keyspace_bytes: 1 << 60, ..DiskSpace::endless() };
+        let owner = DirectoryOwner { cluster: 1, replica: Id(1), seed: None };
+        let opened = Directory::open_in(files, owner, Settings::with_segment_bytes(10_000), |_| Ok(()));
+        let (mut directory, _) = opened.expect("it is new");
+        for index in 1..=2 {
+            let mut batch = Batch::new();
+            batch.append_entry(index, 1, &[7; 20_000]);
+            directory.write([&batch]).expect("a disk");
+        }
+        directory.begin_snapshot(&SnapshotMeta { index: 2, term: 1, extra: Vec::new() }).expect("a disk");
+        directory.finish_snapshot(ValidLog::EntriesAfter).expect("a disk");
+        for ms in [0, 500] {
+            space.track_need(at(ms), &Members::new(Id(1), peers), is_cluster_low);
+        }
+        space.measure_now();
+        assert_eq!(space.history().bytes > 0, is_kept, "{peers:?}, {is_cluster_low}");
+    }
+}
+
+#[test]
 fn a_disk_is_being_filled_if_it_loses_a_sixteenth_of_the_reserve_and_lacks_room_for_two_snapshots() {
     let mut space = protected_with(1_000 * MIB);
     space.turn(100, 1_728 * MIB, 0, KEY_BYTES);
@@ -322,6 +371,12 @@ fn a_write_waits_for_a_snapshot_only_if_it_could_take_its_room() {
     assert_eq!([2 * MIB - 1, 2 * MIB].map(|logged| space.admit(1, logged)), [tight(false, true), tight(true, true)]);
     space.turn(0, 500 * MIB, 0, KEY_BYTES);
     assert_eq!([80 * MIB, 80 * MIB + 1].map(|bytes| space.admit(bytes, 0)), [tight(false, true), tight(false, false)]);
+}
+
+#[test]
+fn the_leaders_snapshot_is_stored_at_once_only_if_it_fits() {
+    let are_stored = [4 * MIB, 4 * MIB - 1].map(|room| protected_with(room).admit_snapshot() == Admission::Store);
+    assert_eq!(are_stored, [true, false]);
 }
 
 /// A follower's keys can grow until its disk is beyond the bound, although a snapshot still fits.
