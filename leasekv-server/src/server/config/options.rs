@@ -273,11 +273,14 @@ fn redis_advice(name: &str) -> &'static str {
     }
 }
 
-/// Formats a user's text for an error message: without control characters, without the login of a URL, and visible even
+/// Formats a user's text for an error message: without control characters, without the login in `[SCHEME://]USER:PASSWORD@HOST`, and visible even
 /// if it is empty.
 pub(crate) fn shown(text: &str) -> String {
-    match text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
-        Some((scheme, host)) => text::printable(&format!("{scheme}://(redacted)@{host}")),
+    match text.rsplit_once('@').filter(|(front, _)| front.contains(':')) {
+        Some((front, host)) => {
+            let scheme = front.find("://").map_or("", |at| &front[..at + 3]);
+            text::printable(&format!("{scheme}(redacted)@{host}"))
+        }
         None if text.is_empty() => "\"\"".to_owned(),
         None => text::printable(text),
     }

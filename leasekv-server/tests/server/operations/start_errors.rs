@@ -68,7 +68,7 @@ fn no_error_shows_a_password() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("server.conf");
     let of_redis = ["requirepass SECRET", "requirepass SECRET=1", "masterauth = SECRET", "user a on >SECRET"];
-    for line in of_redis.into_iter().chain(["SECRET", "SECRET=", "SECRET=="]) {
+    for line in of_redis.into_iter().chain(["SECRET", "SECRET=", "SECRET==", "join = a:SECRET@host:1"]) {
         fs::write(&file, line).expect("a file");
         let (said, status) = run(&["--config", file.to_str().expect("a plain name")]);
         assert!(status == Some(2) && said.contains("server.conf:1: ") && !said.contains("SECRET"), "{said}");

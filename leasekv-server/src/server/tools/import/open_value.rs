@@ -10,7 +10,17 @@
 //!
 //! [`Staging`](super::staging) therefore waits for the replies before it renames a value. That costs a round trip,
 //! which most values can do without: if one request builds the value, and the target refuses it, there is nothing to
-//! rename.
+//! rename. `--dump` splits a collection into requests of about 64 KiB, so the writer joins those again.
+
+/// Elements of a collection that wait for more, so that one request can add them all.
+pub(super) struct Joined {
+    pub command: Vec<u8>,
+    pub words: Vec<Vec<u8>>,
+    /// The number of words in an element.
+    pub width: usize,
+    /// The size of the words in a request.
+    pub bytes: usize,
+}
 
 /// The value whose requests are being added to the batches.
 pub(super) struct OpenValue {
@@ -23,7 +33,8 @@ pub(super) struct OpenValue {
     /// Whether some replies to its requests were lost with a connection.
     pub is_in_doubt: bool,
     /// Whether the backup has a checksum, so that its requests are those that `--dump` has written.
-    is_sealed: bool,
+    pub is_sealed: bool,
+    pub joined: Option<Joined>,
     /// The number of its requests that the target might refuse.
     parts: u64,
     /// Whether any of its requests creates the key.
@@ -43,6 +54,7 @@ impl OpenValue {
             has_ttl: false,
             is_in_doubt: false,
             is_sealed,
+            joined: None,
             parts: 0,
             is_created: false,
             spans_batches: false,

@@ -404,3 +404,12 @@ fn a_value_that_spans_batches_is_renamed_only_if_all_replies_show_it_complete() 
         assert_has(said.split_once('>').expect("the writes come first").1, expected);
     }
 }
+
+#[test]
+fn the_parts_of_a_small_collection_are_joined_so_that_its_rename_need_not_wait() {
+    let part = "x".repeat(70_000);
+    let backup = format!("DEL l, RPUSH l {part}, RPUSH l y, PEXPIREAT l 4000000000000, DEL s, SADD s {part}, SADD s z");
+    let said = restore(&backup, &Scripted::new(""), "existing=replace").replace(&part, "X");
+    let list = "0: DEL NEW, 0: RPUSH NEW X y, 0: PEXPIREAT NEW 4000000000000, 0: RENAME NEW l";
+    assert_has(&said, &format!("<{list}, 0: DEL NEW, 0: SADD NEW X z, 0: RENAME NEW s, & restored 2 keys\n"));
+}

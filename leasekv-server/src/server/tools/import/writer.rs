@@ -36,7 +36,7 @@ use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now
 use super::error::Error;
 use super::fields;
 use super::link::{Dialer, Link};
-use super::open_value::OpenValue;
+use super::open_value::{Joined, OpenValue};
 use super::ownership::{self, Fingerprint, Listing};
 use super::report::{DELETED, Report, counted, refused};
 use super::selection::{Existing, MARKER, Selection};
@@ -62,6 +62,8 @@ const SHORT_BATCH_REQUESTS: usize = 4_000;
 const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
 /// Long strings and collections are split into requests of about this size.
 const REQUEST_BYTES: usize = 512 << 10;
+/// A backup's request of this size may be followed by more for the same collection, so it is [`Joined`] with them.
+const MIN_JOINED_BYTES: usize = 32 << 10;
 /// A string is written by an `MSET`, together with other strings, only if its key and value total at most this size.
 const MAX_MSET_PAIR_BYTES: usize = 4 << 10;
 /// Room for the words of a request that are neither a key nor an element.
@@ -393,6 +395,7 @@ impl<'a> Writer<'a> {
 
     /// Ends the value that is being written, if any. With [`Staging`], the temporary key is renamed if it is complete.
     pub(super) fn end_value(&mut self) -> Result<(), Error> {
+        self.write_joined()?;
         if self.staging.is_some() && self.value.as_ref().is_some_and(OpenValue::needs_replies) {
             self.drain()?;
         }
@@ -534,6 +537,39 @@ impl<'a> Writer<'a> {
         &mut self,
         database: usize,
         [command, key]: [&[u8]; 2],
+        words: &[W],
+        width: usize,
+    ) -> Result<(), Error> {
+        let Some(value) = self.value.as_ref().filter(|value| value.is_sealed && self.staging.is_some()) else {
+            return self.add_in_parts(database, [command, key], words, width);
+        };
+        let bytes = words.iter().map(|word| word_bytes(word.as_ref())).sum::<usize>();
+        let has_room = |it: &Joined| it.command == command && it.bytes + bytes <= self.bytes_for_elements(key);
+        if !value.joined.as_ref().is_some_and(has_room) {
+            self.write_joined()?;
+            if bytes < MIN_JOINED_BYTES {
+                return self.add_in_parts(database, [command, key], words, width);
+            }
+        }
+        let joined = &mut self.value.as_mut().expect("it is open").joined;
+        let joined = joined.get_or_insert_with(|| Joined { command: command.to_vec(), words: Vec::new(), width, bytes: 0 });
+        joined.words.extend(words.iter().map(|word| word.as_ref().to_vec()));
+        joined.bytes += bytes;
+        Ok(())
+    }
+
+    /// Writes the elements of the open value that are [`Joined`], if any.
+    fn write_joined(&mut self) -> Result<(), Error> {
+        let Some(OpenValue { database, key, joined, .. }) = &mut self.value else { return Ok(()) };
+        let Some(Joined { command, words, width, .. }) = joined.take() else { return Ok(()) };
+        let (database, key) = (*database, key.clone());
+        self.add_in_parts(database, [&command, &key], &words, width)
+    }
+
+    fn add_in_parts<W: AsRef<[u8]>>(
+        &mut self,
+        database: usize,
+        [command, key]: [&[u8]; 2],
         mut words: &[W],
         width: usize,
     ) -> Result<(), Error> {
@@ -616,6 +652,7 @@ impl<'a> Writer<'a> {
         words: &[&[u8]],
         time: Option<(usize, i64)>,
     ) -> Result<(), Error> {
+        self.write_joined()?;
         if self.report.is_lost(database, key) {
             return Ok(());
         }
