@@ -427,7 +427,7 @@ impl<C: Command> Core<C> {
         (self.term, self.voted_for, self.is_newcomer, self.known_incarnations)
     }
 
-    fn hard_state(&self) -> HardState {
+    pub(super) fn hard_state(&self) -> HardState {
         let peers = self.peers.iter();
         HardState {
             term: self.term,

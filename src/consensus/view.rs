@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::durable::HardState;
 use super::entry::Command;
 use super::log::Log;
 use super::members::Members;
@@ -86,6 +87,11 @@ impl<C: Command> Consensus<C> {
         self.core.knows_leader_commit()
             && self.core.has_reached_leader_commit()
             && self.core.is_of_this_term(self.core.log.commit_index())
+    }
+
+    /// The replica's hard state, if it has no write left to wait for. Its disk must then have that state.
+    pub(crate) fn settled_hard_state(&self) -> Option<HardState> {
+        self.core.awaited_write().is_none().then(|| self.core.hard_state())
     }
 
     /// The replica's Raft settings, such as timeouts and size limits.

@@ -79,6 +79,27 @@ impl<C: Command> Disks<C> {
         }
     }
 
+    /// Checks that a replica whose writes are all durable would restart with the hard state that it has now.
+    pub(super) fn check_hard_state(&self, replica: &Consensus<C>) -> CheckResult {
+        let id = replica.members().own_id();
+        let stored = self.0.get(usize::from(id.0)).and_then(|disk| disk.image.hard_state());
+        let Some((stored, mut live)) = stored.and_then(|stored| Some((stored, replica.settled_hard_state()?))) else {
+            return Ok(());
+        };
+        if *stored == live {
+            return Ok(());
+        }
+        // Forgetting a removed member needs no write.
+        let mut stored = stored.clone();
+        for state in [&mut stored, &mut live] {
+            state.peer_incarnations.retain(|(peer, _)| !replica.log().has_removed(*peer));
+        }
+        match stored == live {
+            true => Ok(()),
+            false => broken("the hard state is stored", format!("{id} has {live:?}, but its disk has {stored:?}")),
+        }
+    }
+
     /// Whether the entry `at` is missing from a replica's stable storage. Always `false` for in-memory replicas.
     pub(super) fn lacks(&self, id: Id, at: LogId) -> bool {
         let disk = self.0.get(usize::from(id.0));

@@ -149,6 +149,7 @@ impl<C: Command> RaftChecker<C> {
         known.step_times = [known.step_times[1], replica.now()];
         let committing = self.last_commit_term;
         self.check_vote(replica)?;
+        self.disks.check_hard_state(replica)?;
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
