@@ -240,8 +240,8 @@ fn list(argument: Arg) -> Arg {
 
 fn version() -> String {
     format!(
-        "{}\nlog version {LATEST_VERSION} (reads and writes {FIRST_VERSION} to {LATEST_VERSION})\n\
-         disk format {LATEST_FORMAT} (reads and writes {FIRST_FORMAT} to {LATEST_FORMAT})",
+        "{}\nlog version {LATEST_VERSION} (reads {FIRST_VERSION} to {LATEST_VERSION})\n\
+         disk format {LATEST_FORMAT} (reads {FIRST_FORMAT} to {LATEST_FORMAT})",
         env!("CARGO_PKG_VERSION")
     )
 }

@@ -98,14 +98,14 @@ fn after(seconds: u64) -> Time {
 fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 7));
     assert!(meet(&mut one, &mut two));
-    assert_eq!(one.peers.version(), FIRST_VERSION);
+    assert_eq!(one.peers.version(), 0);
     assert!(three.link(&mut one));
     assert_eq!(one.peers.version(), 2);
     // Member 3 is restarted with an earlier release.
     let mut three = Member::start(3, &three.metadata, 8);
     three.peers.offered_version = FIRST_VERSION;
     assert!(three.link(&mut one));
-    assert_eq!(one.peers.version(), FIRST_VERSION);
+    assert_eq!(one.peers.version(), 0);
     let alone =
         Peers::start(&Members::new(Id(1), &[]), String::new(), 2, &Metadata::new(), NOW).expect("nothing is kept");
     assert_eq!(alone.version(), 2);

@@ -55,9 +55,6 @@ pub struct Export {
     label: Option<String>,
     /// The format to use if the export has a label.
     format: Format,
-    /// Whether the [heading](Self::heading) omits the format. Some receivers, such as the `--dump` of 0.3.0, expect
-    /// only the label, and themselves put the text for format 2 before it.
-    hides_format: bool,
 }
 
 impl Export {
@@ -66,7 +63,7 @@ impl Export {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
         // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
         let (keys, format) = (keyspace.lend(), Format::of(keyspace));
-        let export = Export { keys, max_request_bytes, label: None, format, hides_format: false };
+        let export = Export { keys, max_request_bytes, label: None, format };
         is_allowed.then_some(export)
     }
 
@@ -77,16 +74,9 @@ impl Export {
         self
     }
 
-    /// Omits the format from the [heading](Self::heading), for a receiver that expects only the label.
-    pub(crate) fn without_format(mut self) -> Export {
-        self.hides_format = true;
-        self
-    }
-
     /// The text of the backup's first request: its format and its label. `None` for format 1.
     pub(crate) fn heading(&self) -> Option<String> {
-        let beginning = if self.hides_format { "" } else { self.format.beginning() };
-        self.label.as_ref().map(|label| format!("{beginning}{label}"))
+        self.label.as_ref().map(|label| format!("{}{label}", self.format.beginning()))
     }
 
     /// Writes the dump to `to`. Large values are split to respect the request size limit: a string, for example,

@@ -93,7 +93,7 @@ fn tracking_refuses_options_that_conflict_and_reports_its_state() {
 #[test]
 fn a_transaction_takes_no_command_that_changes_the_replies_or_the_cluster() {
     let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
-    let refused = "AUTH a,HELLO 3,SHUTDOWN,SENTINEL FAILOVER mymaster,LEASEKV.MEMBER LIST,LEASEKV.DUMP KEYS,\
+    let refused = "AUTH a,HELLO 3,SHUTDOWN,SENTINEL FAILOVER mymaster,LEASEKV.MEMBER LIST,LEASEKV.DUMP LAST,\
                    CLIENT REPLY ON,MONITOR,SUBSCRIBE a,PUNSUBSCRIBE";
     for line in refused.split(',') {
         check(

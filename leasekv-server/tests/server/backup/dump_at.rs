@@ -53,16 +53,6 @@ fn has(backup: &[u8], word: &str) -> bool {
     String::from_utf8_lossy(backup).contains(&format!("\r\n{word}\r\n"))
 }
 
-/// Sends a request of `--dump`, and returns all its bulk strings together.
-fn download(mut client: Client, kind: &str) -> Vec<u8> {
-    client.send(&request(&["LEASEKV.DUMP", kind, "16777216"])).expect("it is read");
-    let parts = std::iter::from_fn(|| match client.read().expect("a reply") {
-        Value::Bulk(bytes) => Some(bytes).filter(|it| !it.is_empty()),
-        other => panic!("{other:?}"),
-    });
-    parts.flatten().collect()
-}
-
 #[test]
 fn a_backup_names_its_time_cluster_index_and_origin() {
     let today = || run_with_status(child::command("date").args(["-u", "+time: %FT%TZ"]), 0).trim().to_owned();
@@ -223,13 +213,9 @@ fn loaded_scripts_and_the_setting_for_notifications_are_restored() {
     let mut client = source.client(0);
     client.submit(&["SET", "first", "kept", "EX", "1000"]);
     client.submit(&["EVAL", "return 'evaluated'", "0"]);
-    let keys_only = download(source.client(0), "KEYS");
     let text = format!("return 42 --{}", "-".repeat(2_000));
     let script = client.submit(&["SCRIPT", "LOAD", &text]).text();
     assert_eq!(client.submit(&["CONFIG", "SET", "notify-keyspace-events", "Ex"]), Value::ok());
-    // Released programs seal the reply to this request as format 1.
-    let released = download(source.client(0), "KEYS");
-    assert!(released.len() == keys_only.len() && has(&released, "first") && !has(&released, "SCRIPT"));
 
     let running = source.dump(0);
     source.kill(0);
@@ -263,9 +249,9 @@ fn stalled_dumps() -> (Cluster, [Client; 4]) {
     for key in ["a", "b"] {
         cluster.submit_with_retries(&["SETRANGE", key, "16000000", "x"]);
     }
-    let stalled = ["KEYS", "BACKUP", "KEYS", "BACKUP"].map(|kind| {
+    let stalled = [(); 4].map(|()| {
         let mut client = cluster.client(0);
-        assert_matches!(client.submit(&["LEASEKV.DUMP", kind, "16777216"]), Value::Bulk(_));
+        assert_matches!(client.submit(&["LEASEKV.DUMP", "FULL", "16777216"]), Value::Bulk(_));
         client
     });
     let said = run_with_status(&mut command(PROGRAM, &format!("--dump --at {}", cluster.address(0))), 2);

@@ -65,7 +65,7 @@ fn every_member_is_a_master_that_is_no_cluster_and_no_sentinel() {
 fn operators_and_members_are_sent_to_the_other_port() {
     let cluster = Cluster::start(1, &[STANDALONE]);
     let mut client = cluster.standalone_client(0);
-    for words in [&["SHUTDOWN"][..], &["LEASEKV.MEMBER", "REMOVE", "1"], &["LEASEKV.DUMP", "KEYS", "1000"]] {
+    for words in [&["SHUTDOWN"][..], &["LEASEKV.MEMBER", "REMOVE", "1"], &["LEASEKV.DUMP", "FULL", "1000"]] {
         client.submit(words).assert_contains("use the address of --listen");
     }
     let address = cluster.standalone_address(0).to_string();

@@ -109,14 +109,6 @@ fn backups_and_the_history_have_the_libraries() {
     let backup = cluster.dump(0);
     assert!(has_format(&backup, 3));
 
-    // Released programs ask in these ways. Format 1 has only keys.
-    for (form, has_library) in [("KEYS", false), ("BACKUP", true)] {
-        let (mut receiver, mut text) = (cluster.client(0), String::new());
-        receiver.send(&request(&["LEASEKV.DUMP", form, "1000000"])).expect("it is read");
-        text.extend(std::iter::from_fn(|| Some(receiver.read().expect("a part").text()).filter(|it| !it.is_empty())));
-        assert_eq!([text.contains("counters"), text.starts_with("time: ")], [has_library; 2], "{text}");
-    }
-
     for request in [&["FUNCTION", "DELETE", "counters"], LOAD, &["FUNCTION", "FLUSH"]] {
         client.submit(request);
     }

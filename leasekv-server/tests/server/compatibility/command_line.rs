@@ -229,8 +229,8 @@ fn version_and_info_name_the_same_release_and_formats() {
     let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(&format!("{name}:"))).expect(name);
     let (log, disk) = (field("latest_log_version"), field("latest_data_format"));
     let expected = format!(
-        "leasekv-server {}\nlog version {log} (reads and writes 1 to {log})\n\
-         disk format {disk} (reads and writes 2 to {disk})\n",
+        "leasekv-server {}\nlog version {log} (reads 1 to {log})\n\
+         disk format {disk} (reads 2 to {disk})\n",
         field("leasekv_version")
     );
     assert_eq!(run_with_status(child::command(PROGRAM).arg("--version"), 0), expected);

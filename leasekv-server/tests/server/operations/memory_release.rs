@@ -78,7 +78,7 @@ fn the_memory_returns_after_a_flush_during_a_backup() {
     let count = fill(&mut client, "key:", 20_000);
     // Only pages with holes belong to the thread that has allocated them.
     (0..count).step_by(10).for_each(|number| _ = client.submit(&["DEL", &format!("key:{number}")]));
-    backup.submit(&["LEASEKV.DUMP", "KEYS", "1000000"]);
+    backup.submit(&["LEASEKV.DUMP", "FULL", "1000000"]);
     client.submit(&["FLUSHALL"]);
     while backup.read().expect("a part of the backup") != Value::bulk("") {}
     wait_until("the memory has returned", || (resident_bytes(&mut client) < 60 * MIB).then_some(()));

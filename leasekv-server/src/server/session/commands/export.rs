@@ -9,8 +9,7 @@
 //! Terms:
 //!
 //! - An *export* is one such transfer.
-//! - A backup's *label* is a text that says when and where the backup was made. Backup format 1 has no label; formats 2
-//!   and 3 have one.
+//! - A backup's *label* is a text that says when and where the backup was made.
 //! - A member *may hold the last copy* if files were removed from its data directory, and the other members cannot
 //!   commit without this member. Some of the data may then exist only in its memory.
 
@@ -58,18 +57,13 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Handles the five forms of [`COMMAND`]:
+/// Handles the three forms of [`COMMAND`]:
 ///
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
 ///   `id` is the [`directory_id`] of this server's data directory.
-/// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
-///   series of bulk strings that ends with an empty one. Earlier releases of `--dump` store this reply as backup format
-///   1, so it must not change.
-/// - `LEASEKV.DUMP FULL n` does the same for backup formats 2 and 3. The first bulk string contains the format and the
-///   backup's label. Only the leader and a member that may hold the last copy accept this form.
-/// - `LEASEKV.DUMP BACKUP n` is like `FULL`, but omits the format. Earlier releases of `--dump` send it, and always
-///   mark the result as format 2. They get all data, even data that needs format 3. Only a later release can import
-///   such a backup, but the alternative would be no backup at all.
+/// - `LEASEKV.DUMP FULL n` exports all data as Redis commands, of at most `n` bytes each where possible. The reply is a
+///   series of bulk strings that ends with an empty one. The first contains the format and the backup's label. Only the
+///   leader and a member that may hold the last copy accept this form.
 /// - `LEASEKV.DUMP LAST` returns the applied index if this member's memory may hold the last copy, and otherwise `no`.
 ///
 /// Once the client [has an export](crate::server::session::client::Client::export), the caller must take the
@@ -84,11 +78,7 @@ pub fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(
             check_directory(wanted, shared)?;
             caller.reply(|reply| reply.ok());
         }
-        [b"KEYS", max_request_bytes] => caller.client.export = Some(begin(max_request_bytes, shared)?),
         [b"FULL", max_request_bytes] => caller.client.export = Some(begin_backup(max_request_bytes, shared)?),
-        [b"BACKUP", max_request_bytes] => {
-            caller.client.export = Some(begin_backup(max_request_bytes, shared)?.without_format());
-        }
         [b"LAST"] if shared.node.may_hold_last_copy() => {
             caller.reply(|reply| reply.bulk(shared.member().stats().applied.to_string().as_bytes()));
         }

@@ -552,7 +552,8 @@ impl<'a> Writer<'a> {
             }
         }
         let joined = &mut self.value.as_mut().expect("it is open").joined;
-        let joined = joined.get_or_insert_with(|| Joined { command: command.to_vec(), words: Vec::new(), width, bytes: 0 });
+        let joined =
+            joined.get_or_insert_with(|| Joined { command: command.to_vec(), words: Vec::new(), width, bytes: 0 });
         joined.words.extend(words.iter().map(|word| word.as_ref().to_vec()));
         joined.bytes += bytes;
         Ok(())
