@@ -187,7 +187,7 @@ fn log_targets_in_private_folders_are_public_paths() {
 }
 
 /// The folders of the server whose files have an order. It holds in their subfolders with a table, too.
-const ORDERED: [&str; 5] = ["member", "server/process", "server/session", "server/event_loop", "server/tools/import"];
+const ORDERED: [&str; 5] = ["member", "server/process", "server/session", "server/event_loop", "tools/import"];
 
 /// The names in the table of a folder's `mod.rs`, lowest first. Empty if it has none.
 fn order_of(folder: &Path) -> Vec<String> {

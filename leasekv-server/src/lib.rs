@@ -19,8 +19,10 @@
 //! | [`redis`] | Redis requests, replies and the keyspace | no |
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
+//! | `tools` | the operator's tools: `--dump`, `status`, `member` and `import` | yes |
 //! | [`launcher`] | `./run cluster`: starts several servers on this machine and shows their status | yes |
 //! | [`command_line`] | the subcommands and options of the program | yes |
+//! | `program` | runs what the command line asks for | yes |
 //!
 //! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.
 
@@ -30,9 +32,13 @@ pub mod command_line;
 pub mod launcher;
 mod line_limit;
 pub mod member;
+#[doc(hidden)]
+pub mod program;
+#[doc(hidden)]
 pub mod redis;
 pub mod rope;
 pub mod server;
 #[cfg(test)]
 mod simulation;
+pub mod tools;
 pub mod trie;

@@ -13,7 +13,7 @@ use crate::launcher::plan;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::server::config::options::{GivenOptions, SERVER_OPTIONS, shown};
 use crate::server::config::values::{ADDRESSES, read_address, read_addresses, read_id, read_indices, read_seconds};
-use crate::server::tools::import;
+use crate::tools::import;
 use leasekv::consensus::Index;
 use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 

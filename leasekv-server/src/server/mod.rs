@@ -15,7 +15,6 @@
 //! | [`session`] | a client's session: its connection, its requests and their commands |
 //! | [`outbound`] | a blocking client of other servers, with which a server founds or joins a cluster |
 //! | [`event_loop`] | the loop that drives all of these |
-//! | [`tools`] | the operator's tools: `--dump`, `status`, `member` and `import` |
 
 pub mod backup;
 pub mod config;
@@ -24,4 +23,3 @@ pub mod outbound;
 pub mod process;
 pub mod session;
 pub mod storage;
-pub mod tools;

@@ -340,7 +340,11 @@ fn failures_of(bench: &Bench, test: &str) -> (Vec<String>, String, Value, Vec<Va
     let arguments = [test, "--virtual", "--seed", "1", "--json", "run.json", "--trace", "trace.jsonl"];
     let text = stdout(&child::command(simulator()).current_dir(&bench.directory).args(arguments).output().unwrap());
     let read = |name: &str| fs::read_to_string(bench.path(name)).unwrap();
-    let named = text.lines().filter(|it| it.contains(", MID ")).map(|it| it.trim().to_owned()).collect();
+    let named = text
+        .lines()
+        .filter(|it| it.contains(", MID ") && !it.contains("Slowest request"))
+        .map(|it| it.trim().to_owned())
+        .collect();
     let trace = read("trace.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     (named, text, serde_json::from_str(&read("run.json")).unwrap(), trace)
 }

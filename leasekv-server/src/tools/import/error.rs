@@ -72,7 +72,7 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{assert_has, options};
+    use crate::tools::import::test_servers::{assert_has, options};
 
     #[test]
     fn the_advice_names_the_databases_of_the_target() {

@@ -116,7 +116,7 @@ fn matches_any(patterns: &[String], key: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{options, try_options};
+    use crate::tools::import::test_servers::{options, try_options};
 
     fn read(text: &str) -> Selection {
         options(text).selection

@@ -25,7 +25,7 @@ use crate::server::outbound::asking::{ClusterClient, explain_error};
 use crate::server::outbound::remote::{ErrorReply, Reported, RequestError, Server};
 use crate::server::process::digest::MAX_LISTED;
 use crate::server::session::commands::members::{COMMAND, MAX_LISTED_DIFFERENCES};
-use crate::server::tools::leaders;
+use crate::tools::leaders;
 
 /// The pause before a member is asked again.
 const PAUSE: Duration = Duration::from_millis(40);
@@ -287,7 +287,7 @@ fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{Scripted, assert_has};
+    use crate::tools::import::test_servers::{Scripted, assert_has};
 
     #[test]
     fn the_odd_ones_are_known_only_if_others_are_more() {

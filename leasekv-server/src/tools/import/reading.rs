@@ -618,7 +618,7 @@ impl Reading {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::value;
+    use crate::tools::import::test_servers::value;
 
     fn key(kind: Kind, bytes: Option<usize>) -> Key {
         Key { name: b"k".into(), kind, expiry_ms: None, bytes, is_measured_whole: false }

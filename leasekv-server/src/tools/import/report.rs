@@ -367,8 +367,8 @@ pub(super) fn counted(number: u64, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::printed;
-    pub(super) use crate::server::tools::import::test_servers::stderr;
+    use crate::tools::import::test_servers::printed;
+    pub(super) use crate::tools::import::test_servers::stderr;
 
     #[test]
     fn a_lost_key_is_named_once_and_counts_until_it_gets_another_try() {

@@ -422,10 +422,10 @@ impl Follower<'_, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::eviction::SuspectedLoss;
-    use crate::server::tools::import::report::Report;
-    use crate::server::tools::import::test_servers::{Scripted, assert_has, printed};
-    use crate::server::tools::import::writer::Writer;
+    use crate::tools::import::eviction::SuspectedLoss;
+    use crate::tools::import::report::Report;
+    use crate::tools::import::test_servers::{Scripted, assert_has, printed};
+    use crate::tools::import::writer::Writer;
 
     const STRING: &str = "TYPE k => string; STRLEN => :1; GETRANGE => v; EXISTS k => :1";
 

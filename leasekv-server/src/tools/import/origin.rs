@@ -94,7 +94,7 @@ impl Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{assert_has, options};
+    use crate::tools::import::test_servers::{assert_has, options};
 
     #[test]
     fn an_option_needs_its_kind_of_source() {

@@ -243,7 +243,7 @@ impl Download {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::Scripted;
+    use crate::tools::import::test_servers::Scripted;
 
     /// Asks all `members`, and returns the heading of the download.
     fn heading(members: &[&Scripted]) -> Result<String, String> {

@@ -840,7 +840,7 @@ impl<'a> Writer<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{Scripted, assert_has, value};
+    use crate::tools::import::test_servers::{Scripted, assert_has, value};
 
     /// Lets `work` write to a target with this `--max-request`.
     fn with_writer(max_request: usize, work: impl FnOnce(&mut Writer, &Scripted)) {

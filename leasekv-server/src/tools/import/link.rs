@@ -250,8 +250,8 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::target::Target;
-    use crate::server::tools::import::test_servers::{Scripted, assert_has, value};
+    use crate::tools::import::target::Target;
+    use crate::tools::import::test_servers::{Scripted, assert_has, value};
 
     #[test]
     fn a_scan_follows_its_cursor_and_asks_for_more_keys_up_to_a_limit() {

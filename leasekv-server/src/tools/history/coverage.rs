@@ -114,7 +114,7 @@ impl fmt::Display for Coverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::history::timeline::LogEntry;
+    use crate::tools::history::timeline::LogEntry;
     use leasekv::consensus::Payload;
 
     #[test]

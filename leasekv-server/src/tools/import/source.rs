@@ -862,7 +862,7 @@ impl<'a> Source<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::{Scripted, assert_has, info, options, printed};
+    use crate::tools::import::test_servers::{Scripted, assert_has, info, options, printed};
 
     const MIB: usize = 1 << 20;
 

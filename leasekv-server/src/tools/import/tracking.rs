@@ -348,7 +348,7 @@ impl Dialer for TrackingDialer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::test_servers::value;
+    use crate::tools::import::test_servers::value;
 
     #[test]
     fn too_many_names_leave_a_gap_and_repeated_ones_take_no_room() {
