@@ -11,7 +11,7 @@ pub(crate) const MAX_RELOCATED_BYTES: usize = 512 << 10;
 
 /// Makes room for `additional` bytes.
 #[inline]
-pub fn reserve(buffer: &mut Vec<u8>, additional: usize) {
+pub(crate) fn reserve(buffer: &mut Vec<u8>, additional: usize) {
     if buffer.capacity() - buffer.len() < additional {
         match buffer.len() < LARGE_BYTES {
             true => buffer.reserve(additional),
@@ -21,7 +21,7 @@ pub fn reserve(buffer: &mut Vec<u8>, additional: usize) {
 }
 
 /// Appends `bytes`. Owned bytes are not copied if the buffer is empty.
-pub fn append<'a>(buffer: &mut Vec<u8>, bytes: impl Into<Cow<'a, [u8]>>) {
+pub(crate) fn append<'a>(buffer: &mut Vec<u8>, bytes: impl Into<Cow<'a, [u8]>>) {
     match bytes.into() {
         Cow::Owned(bytes) if buffer.is_empty() => *buffer = bytes,
         bytes => {

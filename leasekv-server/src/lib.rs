@@ -27,18 +27,18 @@
 //! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.
 
 mod budget;
-pub mod buffer;
-pub mod command_line;
-pub mod launcher;
+mod buffer;
+mod command_line;
+mod launcher;
 mod line_limit;
 pub mod member;
 #[doc(hidden)]
 pub mod program;
 #[doc(hidden)]
 pub mod redis;
-pub mod rope;
+mod rope;
 pub mod server;
 #[cfg(test)]
 mod simulation;
-pub mod tools;
-pub mod trie;
+mod tools;
+mod trie;

@@ -16,23 +16,17 @@ use std::ops::Range;
 use tree::{FULL, Leaf, MAX_WIDTH, Tree, insert_sparingly, split_sparingly};
 
 /// The typical memory overhead per element in bytes, not counting the payload.
-pub const ELEMENT_BYTES: usize = 32;
+pub(crate) const ELEMENT_BYTES: usize = 32;
 
 /// An element of a rope. Cloning it must be cheap.
-pub trait Element: Clone + Send + Sync + 'static {
+pub(crate) trait Element: Clone + Send + Sync + 'static {
     /// The size of the element's payload, in bytes.
     fn bytes(&self) -> usize;
 }
 
 /// A sequence that can be copied in constant time. See the module's documentation.
 #[derive(Clone, Debug)]
-pub struct Rope<T: Element>(Tree<Vec<T>>);
-
-/// Frees some of the memory that ropes have left behind during the present write to a keyspace: the children of up to
-/// `branches` branch nodes. At any other time there is none, because the keyspace has taken it over.
-pub fn free_some(branches: usize) {
-    garbage::free_collected(branches);
-}
+pub(crate) struct Rope<T: Element>(Tree<Vec<T>>);
 
 impl<T: Element> Leaf for Vec<T> {
     type Key = T;
@@ -79,26 +73,26 @@ impl<T: Element> Default for Rope<T> {
 }
 
 impl<T: Element> Rope<T> {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The total size of the elements' payloads, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.bytes()
     }
 
     /// The approximate memory that the rope takes, in bytes.
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.bytes() + self.len() * ELEMENT_BYTES
     }
 
     /// The element at a position; `None` beyond the end.
-    pub fn get(&self, at: usize) -> Option<&T> {
+    pub(crate) fn get(&self, at: usize) -> Option<&T> {
         let (leaf, at) = self.leaf(at)?;
         leaf.get(at)
     }
@@ -109,17 +103,17 @@ impl<T: Element> Rope<T> {
     }
 
     /// The elements in a range of positions. Positions beyond the end are ignored.
-    pub fn range(&self, range: Range<usize>) -> Iter<'_, T> {
+    pub(crate) fn range(&self, range: Range<usize>) -> Iter<'_, T> {
         Iter { rope: self, range: range.start..range.end.min(self.len()), front: &[], back: &[] }
     }
 
-    pub fn iter(&self) -> Iter<'_, T> {
+    pub(crate) fn iter(&self) -> Iter<'_, T> {
         self.range(0..self.len())
     }
 
     /// Like `slice::partition_point`: the position of the first element for which `is_before` is `false`. The predicate
     /// must be `false` for all later elements, too.
-    pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+    pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
         self.last_before(is_before).map_or(0, |(at, _)| at + 1)
     }
 
@@ -143,7 +137,7 @@ impl<T: Element> Rope<T> {
     /// # Errors
     ///
     /// The position at which the missing element belongs.
-    pub fn search(&self, compare: impl Fn(&T) -> Ordering) -> Result<(usize, &T), usize> {
+    pub(crate) fn search(&self, compare: impl Fn(&T) -> Ordering) -> Result<(usize, &T), usize> {
         match self.last_before(|it| compare(it).is_le()) {
             Some((at, found)) if compare(found).is_eq() => Ok((at, found)),
             before => Err(before.map_or(0, |(at, _)| at + 1)),
@@ -155,11 +149,11 @@ impl<T: Element> Rope<T> {
     /// # Panics
     ///
     /// If the position is higher than the length.
-    pub fn insert(&mut self, at: usize, element: T) {
+    pub(crate) fn insert(&mut self, at: usize, element: T) {
         self.0.insert(at, |leaf, at| insert_sparingly(leaf, at, element));
     }
 
-    pub fn push(&mut self, element: T) {
+    pub(crate) fn push(&mut self, element: T) {
         self.insert(self.len(), element);
     }
 
@@ -168,40 +162,30 @@ impl<T: Element> Rope<T> {
     /// # Panics
     ///
     /// If the position is out of range.
-    pub fn set(&mut self, at: usize, element: T) {
+    pub(crate) fn set(&mut self, at: usize, element: T) {
         self.0.replace(at, |leaf, at| leaf[at] = element);
     }
 
     /// Removes the element at a position, if there is one.
-    pub fn remove(&mut self, at: usize) {
+    pub(crate) fn remove(&mut self, at: usize) {
         self.remove_range(at..at + 1);
     }
 
     /// Removes the elements in a range of positions. Positions beyond the end are ignored.
-    pub fn remove_range(&mut self, range: Range<usize>) {
+    pub(crate) fn remove_range(&mut self, range: Range<usize>) {
         self.0.remove(range);
     }
 }
 
 /// The elements in a range of a rope.
 #[derive(Clone, Debug)]
-pub struct Iter<'a, T: Element> {
+pub(crate) struct Iter<'a, T: Element> {
     rope: &'a Rope<T>,
     range: Range<usize>,
     /// The remaining elements of the leaf that `next` is reading.
     front: &'a [T],
     /// The remaining elements of the leaf that `next_back` is reading.
     back: &'a [T],
-}
-
-impl<'a, T: Element> Iter<'a, T> {
-    /// Iterates backwards if `is_reversed`, and forwards otherwise.
-    pub fn reversed_if(mut self, is_reversed: bool) -> impl Iterator<Item = &'a T> {
-        std::iter::from_fn(move || match is_reversed {
-            true => self.next_back(),
-            false => self.next(),
-        })
-    }
 }
 
 impl<'a, T: Element> Iterator for Iter<'a, T> {

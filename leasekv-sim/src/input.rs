@@ -8,15 +8,15 @@ use std::path::Path;
 
 const BUFFER_BYTES: usize = 1 << 18;
 
-pub type Input = BufReader<Box<dyn Read>>;
+pub(crate) type Input = BufReader<Box<dyn Read>>;
 
 /// Whether a path on the command line stands for the standard input or output.
-pub fn is_stdio(path: &Path) -> bool {
+pub(crate) fn is_stdio(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
 /// The name of an input file as shown to the user: its path, or "standard input" for `-`.
-pub fn name(path: &Path) -> String {
+pub(crate) fn name(path: &Path) -> String {
     match is_stdio(path) {
         true => "standard input".to_owned(),
         false => path.display().to_string(),
@@ -28,7 +28,7 @@ pub fn name(path: &Path) -> String {
 /// # Errors
 ///
 /// If there is no such file, or it cannot be read.
-pub fn open(path: &Path) -> Result<Input, String> {
+pub(crate) fn open(path: &Path) -> Result<Input, String> {
     let opened: Box<dyn Read> = if is_stdio(path) {
         Box::new(io::stdin())
     } else if path.is_dir() {

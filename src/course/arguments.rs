@@ -12,7 +12,7 @@ pub const OPTIONS_VARIABLE: &str = "LEASEKV_OPTIONS";
 /// The environment variable that names the replica's data directory. If it is unset, nothing is stored on disk.
 pub const DIRECTORY_VARIABLE: &str = "REPLICA_DIRECTORY";
 
-pub const MAX_PEERS: usize = MAX_MEMBERS - 1;
+pub(crate) const MAX_PEERS: usize = MAX_MEMBERS - 1;
 
 pub const HELP: &str = "\
 A replica of a key-value store, for the course's simulator or for leasekv-sim.

@@ -133,7 +133,7 @@ pub fn decode(bytes: &[u8]) -> Result<Incoming, DecodeError> {
 /// # Errors
 ///
 /// For the same reasons as [`decode`].
-pub fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
+pub(crate) fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
     let datagram: Datagram<'_> = serde_json::from_str(text).map_err(DecodeError::Json)?;
     match &*datagram.r#type {
         "get" => datagram.request("get", |datagram| {

@@ -46,7 +46,7 @@ use delivery::DeliveryRate;
 use intervals::EntryIntervals;
 use options::{MAX_IDLE, MAX_STALL, MAX_STALL_ON_LONG_ROUTES, MAX_STALL_ON_ROUTES};
 pub use options::{Options, Plan};
-pub use silence::Silence;
+pub(crate) use silence::Silence;
 use silence::SilentFollower;
 use worth::{RetryEstimate, RetryModel};
 
@@ -206,7 +206,7 @@ impl Routes {
 
     /// Returns the replica that will be the first to know that the next entry is committed. If followers forward the
     /// entry along a chain, that is the last follower in the chain. Otherwise it is the leader.
-    pub fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
+    pub(crate) fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
         let own = consensus.members().own_id();
         if self.options.plan == Plan::Star {
             return own;

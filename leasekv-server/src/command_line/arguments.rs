@@ -31,7 +31,7 @@ type Addresses = Vec<String>;
 #[command(arg = Arg::new("help").short('h').long("help").action(ArgAction::HelpShort).help("Print this help").global(true))]
 #[command(mut_arg("help", |it| it.help_heading(None).display_order(usize::MAX)))]
 #[command(mut_arg("version", |it| it.help_heading(None)))]
-pub struct CommandLine {
+pub(crate) struct CommandLine {
     /// Without one, the program runs a server, or what `backups` asks for.
     #[command(subcommand)]
     pub command: Option<Command>,
@@ -51,7 +51,7 @@ pub struct CommandLine {
 /// follow from `requires`.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Backups", group = ArgGroup::new("history").args(["dump", "list_writes"]))]
-pub struct Backups {
+pub(crate) struct Backups {
     /// Print a backup of all keys, as requests for import or redis-cli --pipe, and exit
     #[arg(long, overrides_with = "dump")]
     pub dump: bool,
@@ -86,7 +86,7 @@ pub struct Backups {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Ask all members, and say whether the cluster is healthy
     #[command(after_help = STATUS_NOTES)]
     #[command(mut_arg(
@@ -136,8 +136,9 @@ pub enum Command {
 
 /// The options of the subcommands that connect to a cluster. They accept all options of a server, but list only two.
 #[derive(Debug, Args)]
+#[expect(clippy::duplicated_attributes, reason = "each call changes another option")]
 #[command(mut_args(hide_server_option), mut_arg("password-file", list), mut_arg("tls-ca", list))]
-pub struct Client {
+pub(crate) struct Client {
     /// Any members of the cluster [default: the server at --listen]
     #[arg(long, value_name = "HOST:PORT,...", value_parser = addresses)]
     pub at: Vec<Addresses>,
@@ -158,7 +159,7 @@ pub struct Client {
 #[command(mut_arg("data", list))]
 #[command(mut_arg("config", help("A server's config file, for its address, password, TLS files and directory")))]
 #[command(mut_arg("user", help("With `member list`: log in as this user, whose password is in --password-file")))]
-pub struct MemberOptions {
+pub(crate) struct MemberOptions {
     #[command(flatten)]
     pub client: Client,
     /// With `member recover`: continue even if a former member answers
@@ -170,7 +171,7 @@ pub struct MemberOptions {
 }
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]
-pub enum MemberCommand {
+pub(crate) enum MemberCommand {
     /// Show all members
     List,
     /// Give the member NEW its vote, once it has caught up

@@ -22,7 +22,7 @@ Files:
 /// # Errors
 ///
 /// If a directory or a file cannot be written.
-pub fn write(share: &Path) -> io::Result<()> {
+pub(crate) fn write(share: &Path) -> io::Result<()> {
     for (directory, name, contents) in [
         ("man/man1", format!("{PROGRAM}.1"), man_page()?),
         ("bash-completion/completions", PROGRAM.to_owned(), bash_completions()),

@@ -7,7 +7,7 @@
 //! | [`parsing`] | calls clap, and keeps passwords out of its errors |
 //! | [`manuals`] | the man page and the shell completions |
 
-pub mod arguments;
-pub mod manuals;
-pub mod parsing;
+pub(crate) mod arguments;
+pub(crate) mod manuals;
+pub(crate) mod parsing;
 mod texts;

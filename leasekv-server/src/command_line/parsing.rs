@@ -13,7 +13,7 @@ use crate::server::config::options::shown;
 /// # Errors
 ///
 /// A mistake, or the text of `--help` or `--version`.
-pub fn parse(arguments: &[String]) -> Result<CommandLine, Error> {
+pub(crate) fn parse(arguments: &[String]) -> Result<CommandLine, Error> {
     let matches = definition().try_get_matches_from(arguments).map_err(|error| redacted(error, arguments))?;
     let mut line = CommandLine::from_arg_matches(&matches)?;
     let (Some(command), Some((name, inner))) = (&mut line.command, matches.subcommand()) else {

@@ -10,9 +10,9 @@
 //! | [`server_info`] | reads the status of a server |
 //! | `show` | shows a status line for each server |
 
-pub mod plan;
-pub mod processes;
-pub mod server_info;
+pub(crate) mod plan;
+pub(crate) mod processes;
+pub(crate) mod server_info;
 mod show;
 
-pub use show::main;
+pub(crate) use show::main;

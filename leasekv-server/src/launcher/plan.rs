@@ -8,7 +8,7 @@ use clap::{Args, value_parser};
 
 /// The comments of the fields are the texts of `--help`.
 #[derive(Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The number of servers, 1 to 9
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=9), default_value_t = 3)]
     replicas: u16,
@@ -26,7 +26,7 @@ pub struct Options {
 
 /// The servers that `./run cluster` starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The address on which each server listens. The first server has ID 1.
     pub addresses: Vec<SocketAddr>,
     /// The address at which each server looks like an ordinary Redis server.
@@ -42,7 +42,7 @@ impl Plan {
     /// # Errors
     ///
     /// An error message: a port cannot be used.
-    pub fn read(options: Options) -> Result<Plan, String> {
+    pub(crate) fn read(options: Options) -> Result<Plan, String> {
         let Options { replicas: count, port, standalone_port, keep } = options;
         let mut ports = Ports { count, reserved: Vec::new() };
         let addresses = port.map(|port| ports.named("port", port)).transpose()?;

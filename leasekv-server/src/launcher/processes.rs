@@ -18,7 +18,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A server process that the launcher has started.
 #[derive(Debug)]
-pub struct Server {
+pub(crate) struct Server {
     /// The server's number, from 1.
     pub number: usize,
     pub address: SocketAddr,
@@ -30,15 +30,11 @@ pub struct Server {
 impl Server {
     /// Starts server `number`, counting from 1. `addresses` lists all servers of the cluster. The server's data and log
     /// file go under `directory`. On Linux, the server also stops if the launcher is killed.
+    /// The server also gets the further options.
     ///
     /// # Errors
     ///
     /// If a directory or a file cannot be created, or the program cannot be started.
-    pub fn start(program: &Path, number: usize, addresses: &[SocketAddr], directory: &Path) -> io::Result<Server> {
-        Server::start_with(program, number, addresses, directory, &[])
-    }
-
-    /// Like [`start`](Self::start), with further options for the server.
     pub(super) fn start_with(
         program: &Path,
         number: usize,
@@ -69,16 +65,16 @@ impl Server {
         Ok(Server { number, address, log, child: command.spawn()? })
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Returns the exit status if the process has ended.
-    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    pub fn last_log_line(&self) -> String {
+    pub(crate) fn last_log_line(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()
     }
@@ -96,7 +92,7 @@ fn membership(addresses: &[SocketAddr], directory: &Path) -> [String; 2] {
 }
 
 /// Stops all servers, and waits until their processes have ended.
-pub fn stop_all(servers: &mut [Server]) {
+pub(crate) fn stop_all(servers: &mut [Server]) {
     for server in servers.iter_mut() {
         if server.exit_status().is_none() {
             // An error only means that the process has just ended.

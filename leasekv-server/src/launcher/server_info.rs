@@ -13,7 +13,7 @@ const LIMITS: Limits = Limits::text(1 << 20);
 
 /// The fields of a reply to `INFO`, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ServerInfo(BTreeMap<String, String>);
+pub(crate) struct ServerInfo(BTreeMap<String, String>);
 
 impl ServerInfo {
     /// Sends `INFO` to the server at this address, and reads the reply.
@@ -21,7 +21,7 @@ impl ServerInfo {
     /// # Errors
     ///
     /// If the server cannot be reached, or does not answer in time.
-    pub fn fetch(address: SocketAddr) -> io::Result<ServerInfo> {
+    pub(crate) fn fetch(address: SocketAddr) -> io::Result<ServerInfo> {
         let mut client = Client::new(open_socket(address, TIMEOUT)?);
         client.send(&[b"INFO"])?;
         match client.reply(&LIMITS)? {
@@ -35,12 +35,12 @@ impl ServerInfo {
     }
 
     /// The value of a field; `-` if there is no such field.
-    pub fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("-", String::as_str)
     }
 
     /// The value of a numeric field; 0 if there is no such field, or its value is not a number.
-    pub fn number(&self, name: &str) -> u64 {
+    pub(crate) fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or(0)
     }
 }

@@ -20,7 +20,7 @@ use leasekv::text::printable;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs `./run cluster` with these options, and returns its exit status.
-pub fn main(options: plan::Options) -> ExitCode {
+pub(crate) fn main(options: plan::Options) -> ExitCode {
     let done = Plan::read(options).and_then(|plan| run(&plan));
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -145,7 +145,7 @@ impl Member {
     /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. `peers`
     /// gets the current Raft state, and the member acts on what the other members have reported. Call this before each
     /// [turn](Self::advance_timed).
-    pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
+    pub(crate) fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
         let Member { core, forwarding, space, format, configurator, succession, freshness, lost_leader, .. } = self;
         core.set_clock(now);
         peers.emptied.drain(..).for_each(|peer| core.consensus.accept_emptied(peer));

@@ -24,7 +24,7 @@ impl Member {
     /// # Errors
     ///
     /// The change is still in progress, or was refused. The error says why.
-    pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, GoalError> {
+    pub(crate) fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, GoalError> {
         self.update_leadership();
         let Member { core, configurator, succession, proposer, .. } = self;
         configurator.pursue(goal, peers, core, succession, proposer)
@@ -35,7 +35,7 @@ impl Member {
     /// # Errors
     ///
     /// The change is still in progress, or was refused. The error says why.
-    pub fn move_learner(&mut self, id: Id, address: &str, peers: &Peers) -> Result<(), GoalError> {
+    pub(crate) fn move_learner(&mut self, id: Id, address: &str, peers: &Peers) -> Result<(), GoalError> {
         self.update_leadership();
         self.configurator.move_learner(id, address, peers, &mut self.core)
     }
@@ -45,7 +45,7 @@ impl Member {
     /// # Errors
     ///
     /// There is none, or none yet. The error says why.
-    pub fn choose_successor(&mut self, peers: &Peers) -> Result<Id, GoalError> {
+    pub(crate) fn choose_successor(&mut self, peers: &Peers) -> Result<Id, GoalError> {
         if let Some((id, _)) = successors_despite_backlog(peers, &self.core).max_by_key(|(_, matched)| *matched) {
             return Ok(id);
         }
@@ -59,7 +59,7 @@ impl Member {
     /// # Errors
     ///
     /// The transfer is still in progress, or was refused. The error says why.
-    pub fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
+    pub(crate) fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
         if successors_despite_backlog(peers, &self.core).any(|(id, _)| id == to) {
             // If a voter other than `to` is elected, the operator's command repeats its request to that voter.
             self.succession.hand_over_despite_backlog(to, &mut self.core);
@@ -108,12 +108,12 @@ impl Member {
     /// Asks all members to keep a copy of their keys as of the same log index, so that the copies can be compared.
     /// Returns `false` unless this member leads, and the log has version 5 or later. The request is lost if the leader
     /// changes, or if this function is called again before the request is logged.
-    pub fn request_checkpoint(&mut self, id: u64) -> bool {
+    pub(crate) fn request_checkpoint(&mut self, id: u64) -> bool {
         self.proposer.request_checkpoint(id, &self.core)
     }
 
     /// Takes the last checkpoint that this member has applied.
-    pub fn take_checkpoint(&mut self) -> Option<Checkpoint> {
+    pub(crate) fn take_checkpoint(&mut self) -> Option<Checkpoint> {
         self.core.store.checkpoint.take()
     }
 }

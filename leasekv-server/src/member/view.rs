@@ -386,7 +386,7 @@ impl Member {
     }
 
     /// The health of the member `id`. Only meaningful on the leader.
-    pub fn health(&self, id: Id, peers: &Peers) -> Health {
+    pub(crate) fn health(&self, id: Id, peers: &Peers) -> Health {
         self.configurator.health(id, peers, &self.core)
     }
 

@@ -21,7 +21,7 @@ const MAX_NOTIFIED_BYTES: usize = 128 << 20;
 const MESSAGE_BYTES: usize = 64;
 
 /// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
-pub const MAX_CHANGED: usize = 70_000;
+pub(crate) const MAX_CHANGED: usize = 70_000;
 
 /// Maps each channel name or pattern to the IDs of the subscribed connections.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
@@ -59,7 +59,7 @@ impl ChannelKind {
         }
     }
 
-    pub fn topic(self, channel: &[u8]) -> Topic {
+    pub(crate) fn topic(self, channel: &[u8]) -> Topic {
         match self {
             ChannelKind::Ordinary => Topic::Channel(channel.to_vec()),
             ChannelKind::Shard => Topic::Shard(channel.to_vec()),
@@ -94,14 +94,14 @@ pub struct Channels {
 
 impl Channels {
     /// Records that a client has subscribed to a topic, or has left it.
-    pub fn note_change(&mut self, topic: impl FnOnce() -> Topic) {
+    pub(crate) fn note_change(&mut self, topic: impl FnOnce() -> Topic) {
         if let Some(changed) = self.changed.as_mut().filter(|changed| changed.len() < MAX_CHANGED) {
             changed.insert(topic());
         }
     }
 
     /// The topics that have subscribers at this member. Patterns come first, because each concerns many channels.
-    pub fn topics(&self) -> impl Iterator<Item = Topic> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = Topic> {
         let channels = self.by_name.keys().map(|name| Topic::Channel(name.to_vec()));
         let patterns = self.by_pattern.keys().map(|pattern| Topic::Pattern(pattern.to_vec()));
         patterns.chain(channels).chain(self.by_shard_name.keys().map(|name| Topic::Shard(name.to_vec())))
@@ -116,7 +116,7 @@ impl Channels {
     }
 
     /// The channels that have subscribers at the other members, some of them repeatedly.
-    pub fn channels_elsewhere(&self, kind: ChannelKind) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn channels_elsewhere(&self, kind: ChannelKind) -> impl Iterator<Item = &[u8]> {
         self.elsewhere.values().flat_map(BTreeMap::keys).filter_map(move |topic| match (topic, kind) {
             (Topic::Channel(name), ChannelKind::Ordinary) | (Topic::Shard(name), ChannelKind::Shard) => Some(&name[..]),
             _ => None,
@@ -124,14 +124,14 @@ impl Channels {
     }
 
     /// The patterns that have subscribers at each other member, with their numbers.
-    pub fn patterns_elsewhere(&self) -> impl Iterator<Item = (&[u8], usize)> {
+    pub(crate) fn patterns_elsewhere(&self) -> impl Iterator<Item = (&[u8], usize)> {
         let all = self.elsewhere.values();
         let patterns = all.flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..Topic::Shard(Vec::new())));
         patterns.map(|(pattern, count)| (pattern.name(), *count))
     }
 
     /// The number of a topic's subscribers at this member.
-    pub fn own_count(&self, topic: &Topic) -> usize {
+    pub(crate) fn own_count(&self, topic: &Topic) -> usize {
         let subscribers = match topic {
             Topic::Channel(name) => self.by_name.get(&**name),
             Topic::Pattern(pattern) => self.by_pattern.get(&**pattern),
@@ -141,12 +141,12 @@ impl Channels {
     }
 
     /// The number of a topic's subscribers at the other members.
-    pub fn count_elsewhere(&self, topic: &Topic) -> usize {
+    pub(crate) fn count_elsewhere(&self, topic: &Topic) -> usize {
         self.elsewhere.values().filter_map(|counts| counts.get(topic)).sum()
     }
 
     /// Records the number of a topic's subscribers at another member.
-    pub fn set_count(&mut self, member: u16, topic: Topic, count: usize) {
+    pub(crate) fn set_count(&mut self, member: u16, topic: Topic, count: usize) {
         let counts = self.elsewhere.entry(member).or_default();
         match count {
             0 => counts.remove(&topic),
@@ -155,7 +155,7 @@ impl Channels {
     }
 
     /// The number of clients at all members that get a message on `channel`.
-    pub fn receivers_anywhere(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+    pub(crate) fn receivers_anywhere(&self, kind: ChannelKind, channel: &[u8]) -> usize {
         let patterns = self.patterns_elsewhere().take_while(|_| kind == ChannelKind::Ordinary);
         let matching = patterns.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
         let by_pattern: usize = matching.map(|(_, count)| count).sum();
@@ -163,13 +163,13 @@ impl Channels {
     }
 
     /// Returns the subscribers of an ordinary channel: see [`receivers_of`](Self::receivers_of).
-    pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
+    pub(crate) fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         self.receivers_of(ChannelKind::Ordinary, channel)
     }
 
     /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
     /// with `PSUBSCRIBE`.
-    pub fn receivers_of(&self, kind: ChannelKind, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
+    pub(crate) fn receivers_of(&self, kind: ChannelKind, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         let named = self.named(kind).get(channel).into_iter().flatten();
         let matching = self.by_pattern.iter().take_while(move |_| kind == ChannelKind::Ordinary);
         let matching = matching.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
@@ -199,7 +199,7 @@ impl Channels {
     }
 
     /// Like [`publish`](Self::publish), for a shard channel.
-    pub fn publish_sharded(&mut self, channel: &[u8], text: &[u8]) -> usize {
+    pub(crate) fn publish_sharded(&mut self, channel: &[u8], text: &[u8]) -> usize {
         let count = self.by_shard_name.get(channel).map_or(0, BTreeSet::len);
         if count > 0 {
             self.sharded.push(self.messages.len());
@@ -236,7 +236,7 @@ impl Channels {
 
     /// Drops the messages that await delivery, because they may be older than the subscriptions. They may also be newer,
     /// so the receivers of keyspace notifications, who rely on getting all, must be disconnected.
-    pub fn drop_old_messages(&mut self) {
+    pub(crate) fn drop_old_messages(&mut self) {
         for (kind, channel, _) in self.take_messages() {
             if kind == ChannelKind::Ordinary
                 && (channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@"))

@@ -9,7 +9,7 @@ use super::number::integer;
 use super::packed::Args;
 
 /// The number of databases, which is also Redis' default.
-pub const DATABASES: usize = 16;
+pub(crate) const DATABASES: usize = 16;
 
 /// The prefixes that tag a request with its database, as in `#1 GET key`. Database 0 has no prefix.
 const PREFIXES: [&str; DATABASES] =
@@ -20,7 +20,7 @@ const PREFIXES: [&str; DATABASES] =
 /// # Errors
 ///
 /// If it is not the number of a database.
-pub fn parse_number(arg: &[u8]) -> Result<usize, Error> {
+pub(crate) fn parse_number(arg: &[u8]) -> Result<usize, Error> {
     let number = i32::try_from(integer(arg).ok_or(Error::NOT_INTEGER)?)
         .map_err(|_| Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647"))?;
     let database = usize::try_from(number).ok().filter(|it| *it < DATABASES);
@@ -41,7 +41,7 @@ pub fn with_prefix<'a>(database: usize, args: &[&'a [u8]]) -> Args<'a> {
 /// request without a prefix is for database 0.
 ///
 /// An invalid prefix, or one with no command after it, is not removed. The request then fails as an unknown command.
-pub fn split_prefix<'a, 'b>(args: &'a [&'b [u8]]) -> (usize, &'a [&'b [u8]]) {
+pub(crate) fn split_prefix<'a, 'b>(args: &'a [&'b [u8]]) -> (usize, &'a [&'b [u8]]) {
     match args {
         [prefix @ [b'#', ..], rest @ ..] if !rest.is_empty() => {
             let found = PREFIXES.iter().position(|it| it.as_bytes() == *prefix);

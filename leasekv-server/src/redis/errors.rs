@@ -12,23 +12,25 @@ const MAX_QUOTED_BYTES: usize = 128;
 pub struct Error(Cow<'static, [u8]>);
 
 impl Error {
-    pub const SYNTAX: Error = Error::constant("ERR syntax error");
+    pub(crate) const SYNTAX: Error = Error::constant("ERR syntax error");
     /// The error for an argument or a stored value that is not a signed 64-bit integer.
-    pub const NOT_INTEGER: Error = Error::constant("ERR value is not an integer or out of range");
+    pub(crate) const NOT_INTEGER: Error = Error::constant("ERR value is not an integer or out of range");
     /// The error for a key that holds the wrong type, such as `LPUSH` on a string.
-    pub const WRONG_TYPE: Error = Error::constant("WRONGTYPE Operation against a key holding the wrong kind of value");
+    pub(crate) const WRONG_TYPE: Error =
+        Error::constant("WRONGTYPE Operation against a key holding the wrong kind of value");
 
     /// The error for a client that has not sent the password yet.
-    pub const NO_AUTH: Error = Error::constant("NOAUTH Authentication required.");
+    pub(crate) const NO_AUTH: Error = Error::constant("NOAUTH Authentication required.");
     /// The error for a request that cannot be served or redirected, usually because no leader was found in time.
-    pub const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
+    pub(crate) const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
     /// The reply to a read on a `READONLY` connection if this member's data is too stale.
     pub(crate) const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
 
     /// The error for a write that is refused because the keys take too much memory.
-    pub const MEMORY_FULL: Error = Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
+    pub(crate) const MEMORY_FULL: Error = Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
     /// The error for a write that is refused for lack of disk space.
-    pub const DISK_FULL: Error = Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
+    pub(crate) const DISK_FULL: Error =
+        Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
     /// The error for a flush that `--refuse-flush` forbids.
     pub(crate) const FLUSH_REFUSED: Error =
         Error::constant("ERR FLUSHALL and FLUSHDB are refused, because the server runs with --refuse-flush");
@@ -53,7 +55,7 @@ impl Error {
     }
 
     /// Creates the error for an unknown command. `args` is the whole request, which must not be empty.
-    pub fn unknown_command(args: &[&[u8]]) -> Error {
+    pub(crate) fn unknown_command(args: &[&[u8]]) -> Error {
         let mut text = b"ERR unknown command '".to_vec();
         text.extend_from_slice(truncated(args[0], MAX_QUOTED_BYTES));
         text.extend_from_slice(b"', with args beginning with: ");
@@ -71,7 +73,7 @@ impl Error {
     }
 
     /// Creates the error for an unknown subcommand. `args[0]` is the command, and `args[1]` is the subcommand.
-    pub fn unknown_subcommand(args: &[&[u8]]) -> Error {
+    pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Error {
         let mut text = b"ERR unknown subcommand '".to_vec();
         text.extend_from_slice(truncated(args[1], MAX_QUOTED_BYTES));
         text.extend_from_slice(b"'. Try ");
@@ -81,7 +83,7 @@ impl Error {
     }
 
     /// Creates the error for too few or too many arguments. For a subcommand, `name` has the form `client|setname`.
-    pub fn wrong_arity(name: &str) -> Error {
+    pub(crate) fn wrong_arity(name: &str) -> Error {
         Error::new(format!("ERR wrong number of arguments for '{name}' command"))
     }
 
@@ -91,7 +93,7 @@ impl Error {
     }
 
     /// Creates the error for a subcommand with invalid arguments. `args` is the whole request.
-    pub fn wrong_subcommand(args: &[&[u8]]) -> Error {
+    pub(crate) fn wrong_subcommand(args: &[&[u8]]) -> Error {
         Error::from_template(
             "ERR unknown subcommand or wrong number of arguments for '%'. Try % HELP.",
             &[args[1], &args[0].to_ascii_uppercase()],
@@ -99,7 +101,7 @@ impl Error {
     }
 
     /// Creates an error from a template, replacing each `%` by the next of `words`.
-    pub fn from_template(text: &str, words: &[&[u8]]) -> Error {
+    pub(crate) fn from_template(text: &str, words: &[&[u8]]) -> Error {
         let words = words.iter().map(|word| truncated(word, 8 * MAX_QUOTED_BYTES)).chain([&b""[..]]);
         Error::new(
             text.split('%').zip(words).flat_map(|(part, word)| [part.as_bytes(), word]).collect::<Vec<_>>().concat(),
@@ -107,7 +109,7 @@ impl Error {
     }
 
     /// Creates the error for an expiry time that is not positive or out of range. `name` is the name of the command.
-    pub fn invalid_expire_time(name: &str) -> Error {
+    pub(crate) fn invalid_expire_time(name: &str) -> Error {
         Error::new(format!("ERR invalid expire time in '{name}' command"))
     }
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 /// Whether a pattern matches the whole text. The running time is at most proportional to the product of both lengths.
-pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let Ok(is_match) = try_match(pattern, text, |_| Ok::<(), Infallible>(()));
     is_match
 }

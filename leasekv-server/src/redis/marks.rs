@@ -12,7 +12,7 @@ pub(crate) const DROPPED: &[u8] =
 
 /// Identifies a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     /// A random number that the origin draws whenever it begins to count from 0.
     pub run: u64,
     pub number: u64,
@@ -25,7 +25,7 @@ impl Ticket {
 
 /// Every mark but `Reply` stands between two requests, where any member may answer a blocked `XREAD`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mark<'a> {
+pub(crate) enum Mark<'a> {
     /// So many forwarded requests follow, whose replies the origin computes itself. Each write is a request by itself,
     /// and the reads are left out.
     Forwarded { first: Ticket, count: u64 },
@@ -42,7 +42,7 @@ pub enum Mark<'a> {
 impl<'a> Mark<'a> {
     /// Passes the mark's words to `take`. The first four kinds have one name: a special ticket and a count of 0 tell
     /// them apart.
-    pub fn encode(self, take: impl FnOnce(&[&[u8]])) {
+    pub(crate) fn encode(self, take: impl FnOnce(&[&[u8]])) {
         let (ticket, count) = match self {
             Mark::Forwarded { first, count } => (first, count),
             Mark::Direct { count } => (Ticket::NONE, count),
@@ -57,7 +57,7 @@ impl<'a> Mark<'a> {
     }
 
     /// Returns the mark that a write from the log encodes; `None` for any other write.
-    pub fn decode(spec: &Spec, args: &[&'a [u8]]) -> Option<Mark<'a>> {
+    pub(crate) fn decode(spec: &Spec, args: &[&'a [u8]]) -> Option<Mark<'a>> {
         let (Op::MarkPlace | Op::MarkReply, [_, ticket, last]) = (spec.op, args) else {
             return None;
         };
@@ -76,7 +76,7 @@ impl<'a> Mark<'a> {
     }
 
     /// Whether a write from the log has the name of a mark.
-    pub fn is_one(args: &[&[u8]]) -> bool {
+    pub(crate) fn is_one(args: &[&[u8]]) -> bool {
         [&MARK_PLACE, &MARK_REPLY].iter().any(|spec| spec.name.as_bytes() == args[0])
     }
 }

@@ -29,16 +29,16 @@
 //! | `rng` | random numbers for reads and scripts |
 //! | `decimal` | adds decimal numbers |
 
-pub mod about;
+pub(crate) mod about;
 pub mod channels;
 pub mod database;
 mod decimal;
 pub mod errors;
 mod gate;
-pub mod glob;
+pub(crate) mod glob;
 mod inline;
 pub mod keyspace;
-pub mod marks;
+pub(crate) mod marks;
 pub(crate) mod number;
 pub(crate) mod op;
 pub mod packed;
@@ -59,14 +59,17 @@ mod version;
 
 pub use about::answer_command;
 pub use errors::Error;
-pub use keyspace::{Frozen, Keyspace};
-pub use packed::{Args, pack, unpack};
+pub(crate) use keyspace::Frozen;
+pub use keyspace::Keyspace;
+pub(crate) use packed::Args;
+pub use packed::{pack, unpack};
 pub use parse::{Limits, Parser};
 pub use reply::{Protocol, Reply};
 pub use request_limits::{DiskRoom, RequestLimits, Stopwatch};
 pub use slot::slot;
 pub(crate) use specs::Group;
-pub use table::{Kind, Spec, find, find_write, look_up};
+pub(crate) use table::find_write;
+pub use table::{Kind, Spec, find, look_up};
 pub(crate) use version::LogVersion;
 
 /// The Redis version that the commands follow. It is reported to clients, and some of them check it. A cluster that has

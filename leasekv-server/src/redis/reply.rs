@@ -78,7 +78,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a simple string, which must not have line ends.
-    pub fn simple(&mut self, text: &str) {
+    pub(crate) fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
@@ -144,7 +144,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
+    pub(crate) fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),
             None => self.null(),
@@ -160,7 +160,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a null array: `*-1` in RESP2, and the ordinary null in RESP3.
-    pub fn null_array(&mut self) {
+    pub(crate) fn null_array(&mut self) {
         let text: &[u8] = match self.protocol {
             _ if self.is_stored => b"N\r\n",
             Protocol::Resp2 => b"*-1\r\n",
@@ -248,7 +248,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a text for people, such as the reply to INFO.
-    pub fn verbatim(&mut self, text: &str) {
+    pub(crate) fn verbatim(&mut self, text: &str) {
         self.verbatim_as(b"txt", text.as_bytes());
     }
 

@@ -128,7 +128,7 @@ pub fn all() -> &'static [Spec] {
 
 /// Looks up a command name that was read from the log. Returns `None` unless it names a write, EXEC, WATCH or one of
 /// the internal writes.
-pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
+pub(crate) fn find_write(name: &[u8]) -> Option<&'static Spec> {
     // Each forwarded script has two marks.
     let Some(spec) =
         (name != MARK_PLACE.name.as_bytes() && name != MARK_REPLY.name.as_bytes()).then(|| find(name)).flatten()
@@ -192,7 +192,7 @@ impl Spec {
     ///
     /// # Errors
     /// If the number is wrong. The text is the same as in Redis.
-    pub fn check_arity(&self, args: &[&[u8]]) -> Result<(), Error> {
+    pub(crate) fn check_arity(&self, args: &[&[u8]]) -> Result<(), Error> {
         let wanted = usize::from(self.arity.unsigned_abs());
         let is_right = match self.arity < 0 {
             true => args.len() >= wanted,
@@ -249,7 +249,7 @@ impl Spec {
     }
 
     /// Whether the reply to this write may contain stored values, and so may be much longer than the request.
-    pub fn returns_values(&self, args: &[&[u8]]) -> bool {
+    pub(crate) fn returns_values(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(args);
         match spec.op {
             Op::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get")),
@@ -271,7 +271,7 @@ impl Spec {
 
     /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD. SORT does not count:
     /// it has Redis' flag, but no key specification can describe its other keys.
-    pub fn has_movable_keys(&self) -> bool {
+    pub(crate) fn has_movable_keys(&self) -> bool {
         self.properties.has_movable_keys && self.op != Op::Sort
     }
 
@@ -317,7 +317,7 @@ impl Spec {
 
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
     /// after a [trial](super::keyspace::trial). `args` may have the prefix of a database.
-    pub fn is_costly(&self, args: &[&[u8]]) -> bool {
+    pub(crate) fn is_costly(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(split_prefix(args).1);
         match spec.op {
             Op::Eval | Op::EvalRo | Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => true,
@@ -342,7 +342,7 @@ impl Spec {
     }
 
     /// Whether Redis refuses this command when memory is full. `args` may have the prefix of a database.
-    pub fn may_add(&self, args: &[&[u8]]) -> bool {
+    pub(crate) fn may_add(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(split_prefix(args).1);
         let spec = match spec.op {
             Op::Container => look_up(args).unwrap_or(spec),
@@ -357,20 +357,9 @@ impl Spec {
         matches!(spec.op, Op::Rename | Op::Renamenx | Op::Smove)
     }
 
-    /// Whether the command may grow the keyspace, for log versions without trials. For a script this is a guess: `true`
-    /// if the name of such a command occurs in its source or in `ARGV`.
-    pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
-        match (self.op, args) {
-            (Op::Eval, [_, script, _, rest @ ..]) => {
-                may_need_memory(script, &rest[self.keys(args).count().min(rest.len())..])
-            }
-            _ => self.properties.may_add,
-        }
-    }
-
     /// The lowest log format version that this request needs. A transaction needs a version that supports every command
     /// in it.
-    pub fn version_for(&self, args: &[&[u8]]) -> u32 {
+    pub(crate) fn version_for(&self, args: &[&[u8]]) -> u32 {
         match self.op {
             Op::Exec => commands(split_prefix(args).1).map(|(spec, _)| spec.version).fold(self.version, u32::max),
             _ => self.version,
@@ -424,14 +413,6 @@ impl Spec {
     }
 }
 
-/// Whether a script's source or arguments mention a command that can grow the keyspace, such as SET.
-fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
-    let words = script.split(|byte| !byte.is_ascii_alphanumeric());
-    // These scripts cannot call newer commands, so `table.sort` does not count as SORT.
-    let mut named = words.chain(args.iter().copied()).filter_map(find);
-    named.any(|spec| spec.predates_trials() && spec.properties.may_add)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -466,17 +447,6 @@ mod tests {
         assert_eq!(name("client id a"), error("ERR wrong number of arguments for 'client|id' command"));
         assert_eq!(name("client x a"), error("ERR unknown subcommand 'x'. Try CLIENT HELP."));
         assert_eq!(name("x a b"), error("ERR unknown command 'x', with args beginning with: 'a' 'b' "));
-    }
-
-    #[test]
-    fn a_script_may_need_memory_if_it_names_a_command_that_does() {
-        let needs_memory = |script: &str| {
-            let args: [&[u8]; 3] = [b"eval", script.as_bytes(), b"0"];
-            find(args[0]).expect("a command").needs_memory(&args)
-        };
-        assert!(needs_memory("return redis.call('SET',KEYS[1],1)"));
-        assert!(!needs_memory("table.sort(KEYS)"));
-        assert!(!needs_memory("if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) end"));
     }
 
     #[test]

@@ -11,7 +11,8 @@ use super::database::split_prefix;
 use super::packed::{Args, unpack, unpack_next, unpack_with};
 use super::table::{Spec, find};
 
-pub use super::specs::{CATCH_UP, EXEC_READS, EXEC_WRITES, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
+pub(crate) use super::specs::{CATCH_UP, SCRIPT_READ, WATCH_WRITE};
+pub use super::specs::{EXEC_READS, EXEC_WRITES, SET_EVENTS};
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {

@@ -78,12 +78,6 @@ impl LogVersion {
         self >= Self::TYPES
     }
 
-    /// Whether fields of hashes can have TTLs.
-    #[cfg(test)]
-    pub(crate) fn has_field_ttls(self) -> bool {
-        self >= Self::REDIS_7_4
-    }
-
     /// Whether a list may be larger than one value, and a snapshot splits a collection into several records.
     pub(crate) fn has_large_collections(self) -> bool {
         self >= Self::TYPES

@@ -34,14 +34,6 @@ pub(crate) fn discard(waste: impl Waste) {
     }
 }
 
-/// Takes up to `steps` steps to free the garbage that is being collected.
-pub(crate) fn free_collected(steps: usize) {
-    if let Some(mut garbage) = COLLECTED.take() {
-        garbage.free_some(steps);
-        COLLECTED.set(Some(garbage));
-    }
-}
-
 /// A queue of waste, the oldest first.
 #[derive(Default)]
 pub(crate) struct Garbage {

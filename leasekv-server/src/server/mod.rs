@@ -19,7 +19,7 @@
 pub mod backup;
 pub mod config;
 pub mod event_loop;
-pub mod outbound;
+pub(crate) mod outbound;
 pub mod process;
-pub mod session;
-pub mod storage;
+pub(crate) mod session;
+pub(crate) mod storage;

@@ -32,7 +32,7 @@ use leasekv::id::Id;
 
 /// The default for how long a dump looks for a leader. It exceeds the default of `--max-request-time`, so that a dump
 /// can wait for a leader that is busy with one long script.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Dumps a consistent snapshot of all keys into `to`. Warnings go to stderr. The member's data directory decides where
 /// the keys come from. If a server is running on it, they come from the leader, which must be found within `timeout`,
@@ -42,7 +42,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// An error message: the directory cannot be used, the server cannot be reached, or `to` cannot be written. The output
 /// is then incomplete, and lacks its checksum.
-pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+pub(crate) fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     let source = files::open(settings)?;
     if let Source::Files(stored) = &source {
         warn(&format!(
@@ -60,7 +60,7 @@ pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Re
 /// # Errors
 ///
 /// As for [`from_member`], or for [`from_cluster`] if the peers are asked.
-pub fn from_config(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+pub(crate) fn from_config(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     let mut peers = peers_in_options(settings);
     if peers.is_empty() || files::is_in_use(&settings.data) {
         // A single server may have got peers that its options do not name.
@@ -110,7 +110,7 @@ fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl 
 ///
 /// An error message: `until` is invalid or outside the history, the directory cannot be read, or `to` cannot be
 /// written.
-pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<(), String> {
+pub(crate) fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<(), String> {
     let Rewound { mut keys, identity, index } = history::rewind(settings, until)?;
     let (now, clock) = (machine::unix_time(), keys.clock());
     let path = absolute_data(settings);
@@ -151,7 +151,12 @@ fn write_keys(keys: &Keyspace, label: String, settings: &Settings, to: impl Writ
 ///
 /// An error message: the addresses belong to different clusters, no leader is found within `timeout`, a server refuses
 /// the request, or the copy is interrupted.
-pub fn from_cluster(at: Vec<String>, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+pub(crate) fn from_cluster(
+    at: Vec<String>,
+    settings: &Settings,
+    timeout: Duration,
+    to: impl Write,
+) -> Result<(), String> {
     from_leader::through_members(leaders::of_one_cluster(at, settings)?, settings, timeout)?.copy(to)
 }
 

@@ -23,7 +23,7 @@ use std::io::{self, Write};
 
 use leasekv::text::printable;
 
-pub use listing::list_writes;
+pub(crate) use listing::list_writes;
 pub(super) use rewinding::{Rewound, rewind};
 
 /// Prints a message to stderr.

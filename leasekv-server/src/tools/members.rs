@@ -7,7 +7,7 @@
 //! | `original` | the copy of the directory that is kept when entries are skipped |
 //! | [`verifying`] | `member verify`, which compares the members' keys |
 
-pub mod changing;
+pub(crate) mod changing;
 mod original;
-pub mod recovery;
-pub mod verifying;
+pub(crate) mod recovery;
+pub(crate) mod verifying;

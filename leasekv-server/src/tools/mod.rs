@@ -10,9 +10,9 @@
 //! | [`status`] | `status`: reports whether the cluster is healthy |
 //! | [`import`] | `import`: copies the keys of a Redis or of a backup into a cluster |
 
-pub mod dump;
-pub mod history;
-pub mod import;
+pub(crate) mod dump;
+pub(crate) mod history;
+pub(crate) mod import;
 mod leaders;
-pub mod members;
-pub mod status;
+pub(crate) mod members;
+pub(crate) mod status;

@@ -25,7 +25,7 @@ use leaf::Leaf;
 /// An element of the trie. Each element contains its own key.
 ///
 /// `default()` should not allocate, because leaves fill their spare capacity with default items.
-pub trait Item: Clone + Default {
+pub(crate) trait Item: Clone + Default {
     fn key(&self) -> &[u8];
 
     /// Loads the item's reference count into the CPU cache by reading data next to it. The return value is meaningless.
@@ -58,25 +58,25 @@ const PREFETCHED_AT_ONCE: usize = 32;
 
 /// An ordered map that can be copied in constant time. See the module's documentation.
 #[derive(Clone, Debug, Default)]
-pub struct Trie<T> {
+pub(crate) struct Trie<T> {
     root: Node<T>,
 }
 
 /// The position of a key, or its insertion point if the key is absent. Any change to the trie invalidates a `Position`.
 #[derive(Clone, Copy, Debug)]
-pub struct Position {
+pub(crate) struct Position {
     hash: u64,
     /// The index in the leaf, as from `binary_search`: `Ok` for an existing key, `Err` for the insertion point.
     at: Result<usize, usize>,
 }
 
 impl Position {
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
     /// Whether the key exists.
-    pub fn is_occupied(&self) -> bool {
+    pub(crate) fn is_occupied(&self) -> bool {
         self.at.is_ok()
     }
 }
@@ -103,11 +103,12 @@ struct Found<'a, T> {
 }
 
 impl<T: Item> Trie<T> {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.root.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -124,7 +125,7 @@ impl<T: Item> Trie<T> {
 
     /// Prefetches the items with these hashes into the CPU cache. A lookup mostly waits for cache misses. Fetching many
     /// items together lets those waits overlap.
-    pub fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
+    pub(crate) fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
         loop {
             let some: SmallVec<[u64; PREFETCHED_AT_ONCE]> = hashes.by_ref().take(PREFETCHED_AT_ONCE).collect();
             if some.len() > 1 {
@@ -157,14 +158,14 @@ impl<T: Item> Trie<T> {
         black_box(read);
     }
 
-    pub fn find(&self, hash: u64, key: &[u8]) -> Position {
+    pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Position {
         let Found { leaf, level } = self.leaf(hash);
         let at = leaf.find(hash, key, used_bits(level));
         Position { hash, at }
     }
 
     /// Returns the position of the first item that has this hash and meets a condition.
-    pub fn find_by(&self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<Position> {
+    pub(crate) fn find_by(&self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<Position> {
         let Found { leaf, level } = self.leaf(hash);
         let first = leaf.lower_bound(hash, used_bits(level));
         let alike = leaf.entries()[first..].iter().take_while(|entry| entry.hash == hash);
@@ -173,7 +174,7 @@ impl<T: Item> Trie<T> {
     }
 
     /// Iterates over the items that have this hash.
-    pub fn with_hash(&self, hash: u64) -> impl Iterator<Item = &T> {
+    pub(crate) fn with_hash(&self, hash: u64) -> impl Iterator<Item = &T> {
         let Found { leaf, level } = self.leaf(hash);
         let from = leaf.entries()[leaf.lower_bound(hash, used_bits(level))..].iter();
         let alike = from.take_while(move |entry| entry.hash == hash);
@@ -181,7 +182,7 @@ impl<T: Item> Trie<T> {
     }
 
     /// Whether a new key inserted at `position` would be the last in the trie. `false` if the key already exists.
-    pub fn is_last(&self, position: &Position) -> bool {
+    pub(crate) fn is_last(&self, position: &Position) -> bool {
         let (mut node, mut level) = (&self.root, 0);
         while let Node::Branch(branch) = node {
             let slot = slot(position.hash, level);
@@ -195,19 +196,19 @@ impl<T: Item> Trie<T> {
     }
 
     /// Returns the item at `position`, or `None` if `position` is vacant.
-    pub fn get(&self, position: &Position) -> Option<&T> {
+    pub(crate) fn get(&self, position: &Position) -> Option<&T> {
         let at = position.at.ok()?;
         Some(&self.leaf(position.hash).leaf.entries()[at].item)
     }
 
     /// Returns the item at `position`, which must be occupied. The caller must not change the item's key.
-    pub fn get_mut(&mut self, position: &Position) -> &mut T {
+    pub(crate) fn get_mut(&mut self, position: &Position) -> &mut T {
         let at = position.at.expect("the key exists");
         self.root.leaf_mut(position.hash).item_mut(at)
     }
 
     /// Inserts an item with a new key. `position` must be the result of calling `find` for that key.
-    pub fn insert(&mut self, position: &Position, item: T) {
+    pub(crate) fn insert(&mut self, position: &Position, item: T) {
         let at = position.at.expect_err("the key must not exist yet");
         let (mut node, mut level) = (&mut self.root, 0);
         while let Node::Branch(branch) = node {
@@ -224,19 +225,19 @@ impl<T: Item> Trie<T> {
     }
 
     /// Removes the item at a position. The key must exist.
-    pub fn remove(&mut self, position: &Position) -> T {
+    pub(crate) fn remove(&mut self, position: &Position) -> T {
         let at = position.at.expect("the key exists");
         self.root.remove(position.hash, at, 0)
     }
 
     /// Iterates over the items with this hash or a higher one, together with their hashes.
-    pub fn iter_from_hash(&self, hash: u64) -> impl Iterator<Item = (u64, &T)> {
+    pub(crate) fn iter_from_hash(&self, hash: u64) -> impl Iterator<Item = (u64, &T)> {
         let Found { leaf, level } = self.leaf(hash);
         self.iter_from_leaf(hash, leaf.lower_bound(hash, used_bits(level)))
     }
 
     /// Iterates over the items with their hashes, beginning with the item at the index `start`.
-    pub fn iter_from_index(&self, mut start: usize) -> impl Iterator<Item = (u64, &T)> {
+    pub(crate) fn iter_from_index(&self, mut start: usize) -> impl Iterator<Item = (u64, &T)> {
         let (mut node, mut level, mut hash) = (&self.root, 0, 0);
         while let Node::Branch(branch) = node {
             let mut slot = 0;
@@ -270,7 +271,7 @@ impl<T: Item> Trie<T> {
 
     /// Frees up to `leaves` leaves, and returns whether anything is left. Call it repeatedly to drop a huge trie
     /// without a long pause. After the first call, the trie must not be used for anything else.
-    pub fn free_some(&mut self, leaves: usize) -> bool {
+    pub(crate) fn free_some(&mut self, leaves: usize) -> bool {
         (0..leaves).all(|_| self.free_leaf(|_| {}))
     }
 

@@ -20,13 +20,13 @@ use crate::world::simulation::STORM_RETRIES;
 const MAX_SEEDS: usize = 50;
 
 /// Whether a run can be repeated. A hang or a storm would take its time again.
-pub fn is_cheap(report: &Report) -> bool {
+pub(crate) fn is_cheap(report: &Report) -> bool {
     !report.ended_early() && report.counters.retries() < STORM_RETRIES as u64
 }
 
 /// A failed run that will be repeated to check that it is reproducible.
 #[derive(Debug)]
-pub struct FailedRun {
+pub(crate) struct FailedRun {
     /// The run's settings, such as its config and seed. Output files are turned off.
     pub task: Task,
     pub digest: u64,
@@ -40,7 +40,7 @@ pub(super) fn digest(trace: &Trace) -> u64 {
 }
 
 /// Returns shell commands for rerunning the failed seeds, one command per config.
-pub fn rerun_commands(sweeps: &[Sweep]) -> String {
+pub(crate) fn rerun_commands(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     for sweep in sweeps {
         let failed = sweep.samples.iter().filter(|sample| sample.has_failed() || sample.violation.is_some());

@@ -104,7 +104,7 @@ fn examples() -> String {
 /// sockets, clients, losses, crashes and partitions.
 #[derive(Parser, Debug)]
 #[command(name = "leasekv-sim", version = version(), after_help = examples(), override_usage = usage())]
-pub struct Options {
+pub(crate) struct Options {
     /// The replica's program, or `leasekv`, which is built in [default: ./3700kvstore or
     /// ./4730kvstore if there is one, else leasekv]
     #[arg(short, long, value_name = "PATH", help_heading = "Replica")]

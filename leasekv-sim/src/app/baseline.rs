@@ -13,7 +13,7 @@ use crate::verdict::scoring::VERDICT_VERSION;
 
 /// Earlier results, and the file from which they were read.
 #[derive(Debug)]
-pub struct Baseline {
+pub(crate) struct Baseline {
     path: PathBuf,
     earlier: RunResults,
     /// The rules by which the new results were judged, if they too were read from files.
@@ -21,7 +21,7 @@ pub struct Baseline {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BaselineDiff {
+pub(crate) struct BaselineDiff {
     /// The differences from the earlier results, formatted for the user.
     pub text: String,
     /// Whether any metric has become worse.
@@ -34,7 +34,7 @@ impl Baseline {
     /// # Errors
     ///
     /// An error message in one line that names the file.
-    pub fn read(path: &Path) -> Result<Baseline, String> {
+    pub(crate) fn read(path: &Path) -> Result<Baseline, String> {
         Ok(Baseline { path: path.to_owned(), earlier: read_results(&[path])?, versions_now: VerdictVersions::new() })
     }
 
@@ -51,7 +51,7 @@ impl Baseline {
     }
 
     /// Compares new results with the earlier ones.
-    pub fn diff(&self, sweeps: &[Sweep]) -> BaselineDiff {
+    pub(crate) fn diff(&self, sweeps: &[Sweep]) -> BaselineDiff {
         let configs = sweeps.iter().map(|sweep| sweep.config.clone());
         let differing: Vec<String> = configs.filter(|config| self.is_judged_differently(config)).collect();
         let comparison = compare_across_rules(&self.earlier.sweeps, sweeps, &differing);
@@ -62,15 +62,7 @@ impl Baseline {
     }
 }
 
-/// Reads the results from all files, and groups them by config.
-///
-/// # Errors
-///
-/// An error message in one line that names the file.
-pub fn read(files: &[impl AsRef<Path>]) -> Result<Vec<Sweep>, String> {
-    Ok(read_results(files)?.sweeps)
-}
-
+/// Reads the results from all files, and groups them by config. An error names the file.
 pub(super) fn read_results(files: &[impl AsRef<Path>]) -> Result<RunResults, String> {
     let mut played = RunResults::default();
     for path in files {

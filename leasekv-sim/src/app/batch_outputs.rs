@@ -16,7 +16,7 @@ use crate::verdict::samples::Sweep;
 
 /// The results of a batch of simulator runs.
 #[derive(Clone, Copy, Debug)]
-pub struct Summary<'s> {
+pub(crate) struct Summary<'s> {
     /// The results of the runs, grouped by config.
     pub sweeps: &'s [Sweep],
     pub planned: u64,
@@ -27,7 +27,7 @@ pub struct Summary<'s> {
 }
 
 impl Summary<'_> {
-    pub fn violations(&self) -> usize {
+    pub(crate) fn violations(&self) -> usize {
         let violations = self.sweeps.iter().map(|sweep| sweep.violations().count());
         violations.sum()
     }
@@ -41,7 +41,7 @@ impl Summary<'_> {
     }
 
     /// The last line of output: the number of runs, of failures, of violations, and of excused runs if there are any.
-    pub fn last_line(&self) -> String {
+    pub(crate) fn last_line(&self) -> String {
         let interrupted = match self.was_interrupted {
             true if self.planned == 1 => "Interrupted before the run was done: ".to_owned(),
             true => format!("Interrupted before all {} runs were done: ", self.planned),
@@ -63,7 +63,7 @@ impl Summary<'_> {
     /// # Errors
     ///
     /// An error message in one line that names the path.
-    pub fn write_page(&self, target: OutputFile) -> Result<Option<PathBuf>, String> {
+    pub(crate) fn write_page(&self, target: OutputFile) -> Result<Option<PathBuf>, String> {
         if self.runs() == 0 {
             return Ok(None);
         }
@@ -72,7 +72,7 @@ impl Summary<'_> {
     }
 
     /// Writes the Gradescope and JUnit files that the user asked for. Does nothing if there were no runs.
-    pub fn write_grades(&self, grades: Grades, written: &mut Written) {
+    pub(crate) fn write_grades(&self, grades: Grades, written: &mut Written) {
         if self.runs() == 0 {
             return;
         }

@@ -13,11 +13,11 @@ use leasekv::linearizability::{Outcome, check};
 
 use crate::input;
 
-pub const LINEARIZABLE: u8 = 0;
+pub(crate) const LINEARIZABLE: u8 = 0;
 /// The exit status for a history that is not linearizable.
-pub const VIOLATED: u8 = 1;
+pub(crate) const VIOLATED: u8 = 1;
 /// The exit status for an inconclusive result: no violation was found, but some key's history took too long to check.
-pub const UNDECIDED: u8 = 3;
+pub(crate) const UNDECIDED: u8 = 3;
 
 /// Checks a history file, or the standard input if `path` is `-`, and writes the result to `to`. Returns the exit
 /// status: [`LINEARIZABLE`], [`VIOLATED`] or [`UNDECIDED`].
@@ -25,7 +25,7 @@ pub const UNDECIDED: u8 = 3;
 /// # Errors
 ///
 /// A description of the problem with the file, in one line.
-pub fn check_file(path: &Path, to: &mut impl Write) -> Result<u8, String> {
+pub(crate) fn check_file(path: &Path, to: &mut impl Write) -> Result<u8, String> {
     let shown = input::name(path);
     let start = Instant::now();
     let history = History::read(input::open(path)?).map_err(|error| format!("{shown}: {error}"))?;

@@ -19,7 +19,7 @@ const MAX_TYPOS: usize = 3;
 
 /// A config, and the place where it was found.
 #[derive(Debug)]
-pub struct FoundConfig {
+pub(crate) struct FoundConfig {
     pub config: Config,
     /// The path of the config's file. For a built-in config, its name.
     pub display_name: String,
@@ -66,7 +66,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// Finds and reads the config for the command-line argument TEST. `-` means stdin. The search order is:
+/// Finds the config for the command-line argument TEST. `-` means stdin. The search order is:
 ///
 /// 1. the path as given;
 /// 2. the parent of `directory`, then `directory` itself (default: `configs`), then its subdirectories;
@@ -74,13 +74,8 @@ impl fmt::Display for Source {
 ///
 /// # Errors
 ///
-/// If the config is invalid, or there is none. For an unknown name, the message lists all configs, and suggests a
+/// If there is no such config. For an unknown name, the message lists all configs, and suggests a
 /// similar name if there is one.
-pub fn find(test: &Path, directory: Option<&Path>) -> Result<FoundConfig, String> {
-    Ok(locate(test, directory)?.read()?.0)
-}
-
-/// Like [`find`], but reads nothing.
 pub(super) fn locate(test: &Path, directory: Option<&Path>) -> Result<Source, String> {
     if input::is_stdio(test) {
         return Ok(Source::File(test.to_owned()));
@@ -111,7 +106,7 @@ pub(super) fn locate(test: &Path, directory: Option<&Path>) -> Result<Source, St
 /// # Errors
 ///
 /// If the file cannot be read, or the config is invalid.
-pub fn of_suite(name: &str, directory: Option<&Path>) -> Result<FoundConfig, String> {
+pub(crate) fn of_suite(name: &str, directory: Option<&Path>) -> Result<FoundConfig, String> {
     Ok(locate_in_suite(name, directory).read()?.0)
 }
 

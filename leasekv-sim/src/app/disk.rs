@@ -7,8 +7,8 @@ use std::path::Path;
 
 use leasekv::disk::inspect::inspect;
 
-pub const SOUND: u8 = 0;
-pub const DAMAGED: u8 = 1;
+pub(crate) const SOUND: u8 = 0;
+pub(crate) const DAMAGED: u8 = 1;
 
 /// Writes a description of a replica's directory to `to`, without changing anything. Returns the exit status: [`SOUND`]
 /// or [`DAMAGED`].
@@ -16,7 +16,7 @@ pub const DAMAGED: u8 = 1;
 /// # Errors
 ///
 /// An error message in one line, if the directory does not exist or cannot be listed.
-pub fn show(path: &Path, to: &mut impl Write) -> Result<u8, String> {
+pub(crate) fn show(path: &Path, to: &mut impl Write) -> Result<u8, String> {
     let mut contents = inspect(path).map_err(|error| error.to_string())?;
     contents.others.retain(|name| !is_expected(name));
     // Ignore an error: it means that the output is not read any more. The exit status still reports the result.

@@ -30,7 +30,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// Settings for all runs.
 #[derive(Clone, Copy, Debug)]
-pub struct RunSettings<'p> {
+pub(crate) struct RunSettings<'p> {
     /// The replicas' program, and whether it runs in real or in virtual time.
     pub replicas: &'p ReplicaMode,
     /// How many runs may execute in parallel. At least 1.
@@ -45,7 +45,7 @@ pub struct RunSettings<'p> {
 }
 
 #[derive(Debug)]
-pub struct FinishedRun {
+pub(crate) struct FinishedRun {
     pub task: Task,
     pub report: Report,
     /// The first invariant violation, if any. Invariants are checked only for replicas that run in-process.
@@ -64,13 +64,13 @@ pub struct FinishedRun {
 
 impl FinishedRun {
     /// Whether the run was stopped from outside, for example by Ctrl-C. It then has no result.
-    pub fn was_interrupted(&self) -> bool {
+    pub(crate) fn was_interrupted(&self) -> bool {
         !self.report.complete && self.aborted.is_none()
     }
 
     /// Describes the run's safety violation, if any: a broken invariant, a wrong answer, or a history that is not
     /// linearizable.
-    pub fn violation(&self) -> Option<String> {
+    pub(crate) fn violation(&self) -> Option<String> {
         violation(&self.report, self.broken_invariant.as_ref())
     }
 }

@@ -26,7 +26,7 @@ const MILDER_RULE: &str = "Results of release 0.2.0 or earlier keep their verdic
 /// - A file cannot be read, or is not a results file.
 /// - The same config was run under different conditions.
 /// - Two virtual-time runs of a config have the same seed.
-pub fn merge(files: &[PathBuf], mut outputs: BatchOutputs) -> Result<Outcome, String> {
+pub(crate) fn merge(files: &[PathBuf], mut outputs: BatchOutputs) -> Result<Outcome, String> {
     let started = Instant::now();
     let RunResults { sweeps, versions, .. } = baseline::read_results(files)?;
     if versions.values().any(|versions| versions.contains(&1)) {

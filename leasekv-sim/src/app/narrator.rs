@@ -49,7 +49,7 @@ pub(super) fn warn_if_empty(replicas: &ReplicaMode, report: &Report) {
 }
 
 /// Shows the replicas' log messages from now on, as selected by `RUST_LOG`.
-pub fn start(lines: LineSender) {
+pub(crate) fn start(lines: LineSender) {
     let mut builder = Builder::new();
     builder
         .parse_filters(&Filter::from_env().valid())

@@ -13,7 +13,7 @@ use crate::input;
 /// An output file that is created only when there is something to write. An aborted run therefore leaves no empty file,
 /// and destroys no old one. The path is still checked up front, to report a mistake early.
 #[derive(Debug)]
-pub struct OutputFile {
+pub(crate) struct OutputFile {
     /// The path as the user has written it, or a name for the standard output.
     pub path: PathBuf,
     /// The open handle, kept only for special files such as pipes, which cannot be opened twice.
@@ -28,7 +28,7 @@ impl OutputFile {
     /// # Errors
     ///
     /// If the file cannot be written.
-    pub fn check_writable(path: &Path) -> Result<OutputFile, String> {
+    pub(crate) fn check_writable(path: &Path) -> Result<OutputFile, String> {
         let opened = match std::fs::metadata(path) {
             _ if input::is_stdio(path) => take_stdout().map(Some),
             // There is no such file: create it as a trial, and remove it again. The path may be a dangling symbolic
@@ -53,7 +53,7 @@ impl OutputFile {
     /// # Errors
     ///
     /// If the file cannot be opened for writing.
-    pub fn open(&mut self) -> io::Result<File> {
+    pub(crate) fn open(&mut self) -> io::Result<File> {
         self.opened.take().map_or_else(|| File::create(&self.path), Ok)
     }
 
@@ -62,7 +62,7 @@ impl OutputFile {
     /// # Errors
     ///
     /// An error message in one line that names the path.
-    pub fn write(
+    pub(crate) fn write(
         mut self,
         write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
     ) -> Result<Option<PathBuf>, String> {
@@ -90,7 +90,7 @@ fn take_stdout() -> io::Result<File> {
 
 /// An output file to which lines are appended as runs finish. It is created on the first write.
 #[derive(Debug)]
-pub struct IncrementalFile {
+pub(crate) struct IncrementalFile {
     target: OutputFile,
     is_file: bool,
     file: Option<File>,
@@ -100,7 +100,7 @@ pub struct IncrementalFile {
 
 impl IncrementalFile {
     /// Wraps `target`. The file is not created until the first write.
-    pub fn new(target: OutputFile) -> IncrementalFile {
+    pub(crate) fn new(target: OutputFile) -> IncrementalFile {
         IncrementalFile { is_file: target.opened.is_none(), target, file: None, is_broken: false }
     }
 
@@ -109,7 +109,7 @@ impl IncrementalFile {
     }
 
     /// Appends `lines`, which must end with a newline. A write error is recorded in `written`.
-    pub fn append(&mut self, lines: &str, written: &mut Written) {
+    pub(crate) fn append(&mut self, lines: &str, written: &mut Written) {
         if lines.is_empty() || self.is_broken {
             return;
         }
@@ -132,7 +132,7 @@ impl IncrementalFile {
     }
 
     /// Closes the file, and records it in `written`. A file that got no lines or had a write error is not recorded.
-    pub fn close(self, what: &'static str, written: &mut Written) {
+    pub(crate) fn close(self, what: &'static str, written: &mut Written) {
         if self.file.is_some() && !self.is_broken {
             written.note(what, Ok(self.is_file.then_some(self.target.path)));
         }
@@ -141,7 +141,7 @@ impl IncrementalFile {
 
 /// The results of writing files.
 #[derive(Debug, Default)]
-pub struct Written {
+pub(crate) struct Written {
     /// One line for each file that could not be written.
     pub errors: Vec<String>,
     /// The kind and the path of each file that was written.
@@ -150,7 +150,7 @@ pub struct Written {
 
 impl Written {
     /// Records the path or the error that [`OutputFile::write`] returned. `what` labels the file, for example "trace".
-    pub fn note(&mut self, what: &'static str, result: Result<Option<PathBuf>, String>) {
+    pub(crate) fn note(&mut self, what: &'static str, result: Result<Option<PathBuf>, String>) {
         match result {
             Ok(path) => self.files.extend(path.map(|path| (what, path))),
             Err(error) => self.errors.push(error),
@@ -158,13 +158,13 @@ impl Written {
     }
 
     /// Merges the files and errors of `other` into `self`.
-    pub fn merge(&mut self, other: Written) {
+    pub(crate) fn merge(&mut self, other: Written) {
         self.errors.extend(other.errors);
         self.files.extend(other.files);
     }
 
     /// A report with one line for each kind of file that was written.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let mut kinds: Vec<&str> = self.files.iter().map(|(what, _)| *what).collect();
         kinds.sort_unstable();
         kinds.dedup();
@@ -184,7 +184,7 @@ impl Written {
 
 /// Whether two paths lead to the same file, even if the file does not exist yet. `-` stands for the standard input or
 /// output, and is equal only to `-`.
-pub fn are_same(one: &Path, other: &Path) -> bool {
+pub(crate) fn are_same(one: &Path, other: &Path) -> bool {
     if input::is_stdio(one) || input::is_stdio(other) {
         return one == other;
     }
@@ -202,7 +202,7 @@ pub fn are_same(one: &Path, other: &Path) -> bool {
 }
 
 /// Inserts a config's name into `path`. For example, `out.json` becomes `out.simple-1.json`.
-pub fn with_name(path: &Path, name: &str) -> PathBuf {
+pub(crate) fn with_name(path: &Path, name: &str) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let named = match path.extension() {
         Some(extension) => format!("{stem}.{name}.{}", extension.to_string_lossy()),

@@ -15,7 +15,7 @@ thread_local! {
 static INSTALL_HOOK: Once = Once::new();
 
 /// Calls a function. If it panics, returns the panic's message and location as an error, and prints nothing.
-pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     INSTALL_HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {

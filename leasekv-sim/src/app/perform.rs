@@ -26,7 +26,7 @@ use leasekv::replica::Options;
 /// # Errors
 ///
 /// A one-line message if no run can be started, or if the plan uses an external replica program.
-pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
+pub(crate) fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let ReplicaMode::Embedded(options) = &plan.replicas else {
         return Err("only embedded replicas can be swept".to_owned());
     };
@@ -81,7 +81,12 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
 
 /// Reports the results of many runs: prints tables, writes the HTML page, and compares the results with a baseline. If
 /// the page cannot be written, the rest is still reported.
-pub fn report_summary(batch: &Summary<'_>, outputs: BatchOutputs, signal: Option<u8>, mut written: Written) -> Outcome {
+pub(crate) fn report_summary(
+    batch: &Summary<'_>,
+    outputs: BatchOutputs,
+    signal: Option<u8>,
+    mut written: Written,
+) -> Outcome {
     let failures: String = batch.sweeps.iter().map(summary::failures).collect();
     let mut text = format!("{}\n{failures}{}{}", summary::tables(batch.sweeps), outputs.caveat, batch.last_line());
     let mut is_worse = false;

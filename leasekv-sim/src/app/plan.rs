@@ -28,7 +28,7 @@ use leasekv::replica::Options;
 /// If the replicas run inside the simulator, `--seeds` does not create a task for each seed. Each config then has one
 /// task, which `perform::run` plays with every seed.
 #[derive(Debug)]
-pub struct Task {
+pub(crate) struct Task {
     /// The course's test that this task runs. `None` for other configs, and unless the runs are a suite.
     pub test: Option<&'static Test>,
     pub config: Arc<Config>,
@@ -45,7 +45,7 @@ pub struct Task {
 
 impl Task {
     /// Copies the task for a run with another seed. The copy writes no output files.
-    pub fn with_seed(&self, seed: u64) -> Task {
+    pub(crate) fn with_seed(&self, seed: u64) -> Task {
         Task {
             test: self.test,
             config: Arc::clone(&self.config),
@@ -91,7 +91,7 @@ impl Task {
     }
 
     /// Returns the shell command that repeats the run, without the `--seed` option.
-    pub fn command(&self, replicas: &ReplicaMode) -> String {
+    pub(crate) fn command(&self, replicas: &ReplicaMode) -> String {
         // By default, the simulator prefers a replica program in the current directory to the built-in replica. If
         // there is such a program, the built-in replica must be selected with `--replica`.
         let own = program::chosen(None).map(|_| BUILT_IN_REPLICA);
@@ -122,7 +122,7 @@ impl Task {
 
 /// All planned runs, and the settings that they share.
 #[derive(Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The runs to execute, in order.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
@@ -145,7 +145,7 @@ pub struct Plan {
 
 impl Plan {
     /// Returns the heading that is printed before a batch of runs.
-    pub fn heading(&self, paint: Paint) -> String {
+    pub(crate) fn heading(&self, paint: Paint) -> String {
         const MAX_NAMED: usize = 5;
         let mut seen = HashSet::new();
         let names = self.tasks.iter().map(|task| task.config.name.as_str());
@@ -163,7 +163,7 @@ impl Plan {
 
 /// The output files that summarize all runs, and earlier results to compare with.
 #[derive(Debug, Default)]
-pub struct BatchOutputs {
+pub(crate) struct BatchOutputs {
     /// The output file for the results, in JSON Lines format.
     pub json: Option<OutputFile>,
     /// The file for the HTML page about all runs.
@@ -178,7 +178,7 @@ pub struct BatchOutputs {
 
 /// The optional result files for the grading service Gradescope and for CI systems.
 #[derive(Debug, Default)]
-pub struct Grades {
+pub(crate) struct Grades {
     /// The output file for Gradescope, and how many points each test is worth.
     pub gradescope: Option<(OutputFile, Points)>,
     /// The output file for JUnit XML, which CI systems read.
@@ -187,7 +187,7 @@ pub struct Grades {
 
 /// The way to run the replicas: which program, and in real or in virtual time.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ReplicaMode {
+pub(crate) enum ReplicaMode {
     /// Each replica runs the given executable in its own process, in real time.
     Processes(PathBuf),
     /// The replicas run inside the simulator's process, in virtual time, with the given options.
@@ -207,7 +207,7 @@ impl ReplicaMode {
     }
 
     /// Describes the replica program, for the heading of the simulator's output.
-    pub fn description(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         let built_in = format!("the built-in replica {BUILT_IN_REPLICA}");
         match self {
             ReplicaMode::Processes(program) if program::simulator_path().as_ref() == Ok(program) => built_in,

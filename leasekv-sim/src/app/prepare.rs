@@ -34,7 +34,7 @@ const STAND_IN: &str = "This verdict is about the built-in replica leasekv. To t
 /// # Errors
 ///
 /// A description of the invalid option, in one line.
-pub fn plan(options: &Options) -> Result<Plan, String> {
+pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
     let Selection { tests, is_suite } = selection::select(&options.tests, options.config_directory.as_deref())?;
     tests.iter().flat_map(|test| &test.warnings).for_each(|warning| warn(warning));
     let files = tests.iter().map(|test| Path::new(".").join(test.source.path()));
@@ -141,7 +141,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
 /// # Errors
 ///
 /// A description of the invalid option, in one line.
-pub fn batch_outputs(options: &Options) -> Result<BatchOutputs, String> {
+pub(crate) fn batch_outputs(options: &Options) -> Result<BatchOutputs, String> {
     let wanted = [("--report", &options.report), ("--gradescope", &options.gradescope), ("--junit", &options.junit)];
     refuse_same_file(&wanted.into_iter().filter_map(|(name, path)| Some((name, path.clone()?))).collect::<Vec<_>>())?;
     batch_outputs_with(options, true)

@@ -29,7 +29,7 @@ const SHELLS: [&str; 5] = ["sh", "bash", "dash", "ksh", "zsh"];
 /// 2. A student's program in the current directory, named `3700kvstore` or `4730kvstore`, unless
 ///    `SKIPPED_VARIABLE` lists it.
 /// 3. The built-in replica.
-pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
+pub(crate) fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
         Some(path) if path == Path::new(BUILT_IN_REPLICA) && !path.is_file() => None,
         Some(path) => Some(path.to_owned()),
@@ -42,7 +42,7 @@ pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
 }
 
 /// Looks in `directory` for `3700kvstore` or `4730kvstore`, the university course's names for a replica program.
-pub fn in_directory(directory: &Path) -> Option<PathBuf> {
+pub(crate) fn in_directory(directory: &Path) -> Option<PathBuf> {
     let mut programs = COURSE_PROGRAM_NAMES.iter().map(|name| directory.join(name));
     programs.find(|path| path.is_file())
 }
@@ -52,22 +52,22 @@ pub fn in_directory(directory: &Path) -> Option<PathBuf> {
 /// # Errors
 ///
 /// If the operating system cannot report the path.
-pub fn simulator_path() -> Result<PathBuf, String> {
+pub(crate) fn simulator_path() -> Result<PathBuf, String> {
     std::env::current_exe().map_err(|error| format!("the bench cannot find its own executable: {error}"))
 }
 
 /// Whether this installation of the simulator must not run as a replica, as in an autograder.
-pub fn is_built_in_replica_off() -> bool {
+pub(crate) fn is_built_in_replica_off() -> bool {
     simulator_path().is_ok_and(|own| own.with_file_name(OFF_SWITCH).exists())
 }
 
 /// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
-pub fn is_own(program: &Path) -> bool {
+pub(crate) fn is_own(program: &Path) -> bool {
     children::is_own(program)
 }
 
 /// Formats a program's path for display. A path inside the current directory becomes relative.
-pub fn display_path(program: &Path) -> String {
+pub(crate) fn display_path(program: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     match program.strip_prefix(here) {
         Ok(inside) if program.is_absolute() => format!("./{}", inside.display()),
@@ -80,7 +80,7 @@ pub fn display_path(program: &Path) -> String {
 /// # Errors
 ///
 /// If it cannot be started.
-pub fn check(program: &Path) -> Result<PathBuf, String> {
+pub(crate) fn check(program: &Path) -> Result<PathBuf, String> {
     let shown = program.display();
     let wrong = |what: String| format!("replica {shown}: {what}");
     let metadata = std::fs::metadata(program).map_err(|error| wrong(error.to_string()))?;
@@ -109,7 +109,7 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
 /// # Errors
 ///
 /// If the program is neither.
-pub fn check_python(program: &Path) -> Result<(), String> {
+pub(crate) fn check_python(program: &Path) -> Result<(), String> {
     let script = String::from_utf8_lossy(&read_head(program, SCRIPT_BYTES)).into_owned();
     if let Some(why) = isolation(&script) {
         return Err(format!("replica {}: {why}, or run it in real time, without --virtual", program.display()));

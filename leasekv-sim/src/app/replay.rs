@@ -7,10 +7,10 @@ use crate::drivers::real::children::BUILT_IN_REPLICA;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 
 /// The environment variable in which a wrapper script, such as `./run`, passes its own name to the simulator.
-pub const VARIABLE: &str = "LEASEKV_COMMAND";
+pub(crate) const VARIABLE: &str = "LEASEKV_COMMAND";
 
 /// Returns the name under which the user started the simulator, such as `./run`, quoted for a shell.
-pub fn program() -> String {
+pub(crate) fn program() -> String {
     let called = env::var(VARIABLE).ok().or_else(|| env::args().next());
     let called = called.filter(|called| !called.is_empty());
     called.map_or_else(|| "leasekv-sim".to_owned(), |called| quoted(&called))
@@ -21,17 +21,17 @@ pub fn program() -> String {
 /// - `config_argument`: the name or path of the run's config.
 /// - `replica`: the program under test, or `None` to leave out `-r` and use the default.
 /// - `options`: leasekv's settings, which the command passes in an environment variable.
-pub fn command(config_argument: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
+pub(crate) fn command(config_argument: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), config_argument, replica, options, is_virtual)
 }
 
 /// Whether a command from [`command`] selects a replica other than the built-in one.
-pub fn names_other_replica(command: &str) -> bool {
+pub(crate) fn names_other_replica(command: &str) -> bool {
     crate::verdict::stored::replica_of(command).is_some_and(|it| it != BUILT_IN_REPLICA)
 }
 
 /// Returns the shell command that turns a trace file into an HTML page.
-pub fn report_command(trace: &Path) -> String {
+pub(crate) fn report_command(trace: &Path) -> String {
     format!("{} --report report.html", load_command(trace))
 }
 

@@ -34,7 +34,7 @@ const MAX_PURPOSE: usize = 53;
 
 /// The outcome of all planned runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// Whether all tests passed, or the reason why the runs ended early.
     pub status: BatchStatus,
     /// One line for each file that could not be written.
@@ -43,7 +43,7 @@ pub struct Outcome {
 
 /// The overall result of the planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BatchStatus {
+pub(crate) enum BatchStatus {
     /// All tests have passed or are excused, without a violation, and nothing is worse than the baseline. For the
     /// built-in replica in virtual time, `--seeds` and `--merge` are more lenient: a run may fail its test, as long as
     /// it has no violation.
@@ -57,15 +57,11 @@ pub enum BatchStatus {
 }
 
 /// Executes all planned runs, and shows their results.
+/// `keeps_source` tells whether the kept traces may quote the program.
 ///
 /// # Errors
 ///
 /// An error message in one line, if no more runs can be made.
-pub fn run(plan: Plan) -> Result<Outcome, String> {
-    run_keeping(plan, true)
-}
-
-/// Like [`run`]. `keeps_source` tells whether the kept traces may quote the program.
 pub(super) fn run_keeping(plan: Plan, keeps_source: bool) -> Result<Outcome, String> {
     // A series shows only the worst failure of each kind in full, and `again` watches those.
     let look = if plan.is_repeated { Look::Places } else { Look::Variables };

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use rayon::prelude::*;
 
-pub const MAX_SEEDS: u64 = 10_000_000;
+pub(crate) const MAX_SEEDS: u64 = 10_000_000;
 
 /// The seeds that the user has selected, as non-overlapping ranges in command-line order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seeds(Vec<Range<u64>>);
+pub(crate) struct Seeds(Vec<Range<u64>>);
 
 impl Seeds {
     /// Reads `N` (all seeds below N), `A..B` (without B), or a list of seeds and ranges such as `3,17,40..50`.
@@ -16,7 +16,7 @@ impl Seeds {
     /// # Errors
     ///
     /// A description of what is expected.
-    pub fn parse(text: &str) -> Result<Seeds, String> {
+    pub(crate) fn parse(text: &str) -> Result<Seeds, String> {
         let parts: Option<Vec<Range<u64>>> = match text.parse() {
             Ok(count) => Some(std::iter::once(0..count).collect()),
             Err(_) => text.trim_end_matches(',').split(',').map(|part| parse_part(part.trim())).collect(),
@@ -35,18 +35,18 @@ impl Seeds {
         }
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         let counts = self.0.iter().map(|range| range.end.saturating_sub(range.start));
         counts.fold(0, u64::saturating_add)
     }
 
     /// All seeds, in the order in which the user has written them.
-    pub fn iter(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
         self.0.iter().cloned().flatten()
     }
 
     /// Like `iter`, but returns a parallel iterator.
-    pub fn par_iter(&self) -> impl ParallelIterator<Item = u64> {
+    pub(crate) fn par_iter(&self) -> impl ParallelIterator<Item = u64> {
         self.0.par_iter().cloned().flatten()
     }
 }

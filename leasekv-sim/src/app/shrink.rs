@@ -34,7 +34,7 @@ const MAX_RUNS: usize = 100;
 const PROGRESS_EVERY: usize = 10;
 
 /// Whether `--shrink` can work on this run's failure.
-pub fn applies_to(report: &Report) -> bool {
+pub(crate) fn applies_to(report: &Report) -> bool {
     Failure::of(report, None).is_some()
 }
 
@@ -43,7 +43,7 @@ pub fn applies_to(report: &Report) -> bool {
 /// # Errors
 ///
 /// A one-line message if the plan has several tests, or the original run cannot be made.
-pub fn run(plan: &Plan) -> Result<Outcome, String> {
+pub(crate) fn run(plan: &Plan) -> Result<Outcome, String> {
     let [task] = plan.tasks.as_slice() else {
         return Err("--shrink needs a single test and a seed that fails in it, not `all` or several tests".to_owned());
     };

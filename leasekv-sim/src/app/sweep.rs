@@ -17,7 +17,7 @@ use leasekv::replica::Options;
 
 /// Runs a config once per seed, in parallel, and returns a summary of each run. The callback `summarize` makes the
 /// summaries. Once `should_stop` returns `true`, the remaining seeds are skipped.
-pub fn sweep(
+pub(crate) fn sweep(
     config: &Arc<Config>,
     seeds: &Seeds,
     options: &Options,

@@ -11,7 +11,7 @@ use crate::trace::{Trace, file, without_source};
 
 /// The files for a run's trace and HTML page, if they are requested.
 #[derive(Debug, Default)]
-pub struct TraceFiles {
+pub(crate) struct TraceFiles {
     pub trace: Option<OutputFile>,
     /// The file for the HTML page.
     pub report: Option<OutputFile>,
@@ -21,13 +21,8 @@ pub struct TraceFiles {
 
 impl TraceFiles {
     /// Whether any file is requested.
-    pub fn are_wanted(&self) -> bool {
+    pub(crate) fn are_wanted(&self) -> bool {
         self.trace.is_some() || self.report.is_some()
-    }
-
-    /// Writes the requested files.
-    pub fn save(self, trace: &Trace, written: &mut Written) {
-        self.save_with_code(trace, None, written);
     }
 
     /// Like [`TraceFiles::save`]. Only the page gets `code`.

@@ -17,7 +17,7 @@ const MAX_KINDS: usize = 100;
 
 /// Groups failed runs by kind of failure, and saves the trace of each group's worst run in a directory.
 #[derive(Debug)]
-pub struct WorstRuns {
+pub(crate) struct WorstRuns {
     directory: PathBuf,
     kinds: Vec<(FailureKind, WorstRun)>,
 }
@@ -31,13 +31,13 @@ struct WorstRun {
 
 impl WorstRuns {
     /// Starts with no failures recorded. `directory` is not created until the first trace is saved.
-    pub fn new(directory: PathBuf) -> WorstRuns {
+    pub(crate) fn new(directory: PathBuf) -> WorstRuns {
         WorstRuns { directory, kinds: Vec::new() }
     }
 
     /// Records a run that failed with the error message `message`. Among runs that fail in the same way, saves the
     /// trace of the one with the most failed requests. In a tie, the run with more messages is chosen.
-    pub fn record(&mut self, report: &Report, message: &str, trace: &Trace, _written: &mut Written) {
+    pub(crate) fn record(&mut self, report: &Report, message: &str, trace: &Trace, _written: &mut Written) {
         let mut description = failure_kinds::describe(message);
         let cause = report.main_cause();
         let mut group_key = cause.map_or_else(|| failure_kinds::normalize(message), failure_kinds::group_key);
@@ -89,13 +89,13 @@ impl WorstRuns {
     }
 
     /// Whether the run with this config and seed is the worst among the runs that failed in the same way.
-    pub fn is_worst(&self, config: &str, seed: u64) -> bool {
+    pub(crate) fn is_worst(&self, config: &str, seed: u64) -> bool {
         let mut kinds = self.kinds.iter();
         kinds.any(|(kind, _)| kind.config == config && kind.worst_seed == seed)
     }
 
     /// Returns a table of the failures and their frequencies. It is empty if there were none.
-    pub fn table(&self, sweeps: &[Sweep]) -> String {
+    pub(crate) fn table(&self, sweeps: &[Sweep]) -> String {
         let kinds: Vec<&FailureKind> = self.kinds.iter().map(|(kind, _)| kind).collect();
         failure_kinds::table_within(crate::show::terminal::columns(), &kinds, sweeps, replay::report_command)
             + &self.shrink_commands(sweeps)

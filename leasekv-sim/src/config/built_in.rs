@@ -2,7 +2,7 @@
 
 /// A config file that is compiled into the binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BuiltIn {
+pub(crate) struct BuiltIn {
     /// The path in `configs`, without the extension, for example `extra/chaos`.
     pub path: &'static str,
     pub text: &'static str,
@@ -11,7 +11,7 @@ pub struct BuiltIn {
 impl BuiltIn {
     /// Splits the path into subdirectory and name: `extra/chaos` gives `("extra", "chaos")`, and `crash-1` gives
     /// `("", "crash-1")`.
-    pub fn group_and_name(&self) -> (&'static str, &'static str) {
+    pub(crate) fn group_and_name(&self) -> (&'static str, &'static str) {
         self.path.rsplit_once('/').unwrap_or(("", self.path))
     }
 }
@@ -27,7 +27,7 @@ macro_rules! built_in {
 
 /// All config files, in alphabetical order.
 #[rustfmt::skip]
-pub const ALL: &[BuiltIn] = built_in! {
+pub(crate) const ALL: &[BuiltIn] = built_in! {
     "advanced-1"
     "advanced-2"
     "advanced-3"

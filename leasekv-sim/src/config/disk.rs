@@ -9,7 +9,8 @@ use leasekv::machine::disk::DiskFaults;
 pub(super) const KEY: &str = "disk";
 
 /// The default fault rates of a simulated disk. A config can override them.
-pub const DEFAULT_DISK_FAULTS: DiskFaults = DiskFaults { slow: 0.02, stuck: 0.0, fail: 0.0, full: 0.0, flip: 0.0 };
+pub(crate) const DEFAULT_DISK_FAULTS: DiskFaults =
+    DiskFaults { slow: 0.02, stuck: 0.0, fail: 0.0, full: 0.0, flip: 0.0 };
 
 /// Reads the disk faults from the config file. Returns `None` if the file has no such section.
 pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError> {

@@ -33,7 +33,7 @@ pub struct PlannedEvent {
 
 impl PlannedEvent {
     /// Whether the event restarts replicas.
-    pub fn restarts(&self) -> bool {
+    pub(crate) fn restarts(&self) -> bool {
         matches!(self.kind, PlannedFault::Kill { .. }) && self.duration.is_some()
     }
 }

@@ -22,7 +22,7 @@ pub(super) const KEYS: [&str; 7] = [
 const MAX_DELAY_MS: f64 = 10_000.0;
 /// The largest clock drift that leasekv's replica tolerates, in parts per million. A test checks that it equals the
 /// default of the replica's option `max_clock_drift_ppm`.
-pub const DRIFT_BOUND_PPM: u32 = 1_000;
+pub(crate) const DRIFT_BOUND_PPM: u32 = 1_000;
 /// The largest clock drift that a config may set, in parts per million. At this limit, the slowest clock runs at a
 /// tenth of normal speed.
 const MAX_DRIFT_PPM: u64 = 900_000;

@@ -30,7 +30,7 @@ use leasekv::machine::disk::DiskFaults;
 use leasekv::text;
 
 /// The shortest `lifetime` that a config may set.
-pub const MIN_LIFETIME_SECONDS: f64 = 5.0;
+pub(crate) const MIN_LIFETIME_SECONDS: f64 = 5.0;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_REQUESTS: u64 = 1_000_000;
 const MAX_PACKETS: u64 = 1_000_000_000;
@@ -201,12 +201,12 @@ impl Config {
     }
 
     /// Whether the replicas need stable storage.
-    pub fn has_disks(&self) -> bool {
+    pub(crate) fn has_disks(&self) -> bool {
         self.disk.is_some() || self.events.iter().any(PlannedEvent::restarts)
     }
 
     /// Returns the IDs of the run's participants.
-    pub fn roster(&self) -> Roster {
+    pub(crate) fn roster(&self) -> Roster {
         Roster::new(self.replicas).with_clients(self.clients)
     }
 }

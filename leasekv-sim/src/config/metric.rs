@@ -4,7 +4,7 @@
 
 /// A metric by which runs are judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Metric {
+pub(crate) enum Metric {
     /// The number of messages between replicas.
     TotalMsgs,
     /// The number of `fail` answers, plus the number of attempts (requests and their retries) without any answer.
@@ -17,10 +17,11 @@ pub enum Metric {
 
 impl Metric {
     /// All metrics. All lists and arrays of metrics have this order.
-    pub const ALL: [Metric; 4] = [Metric::TotalMsgs, Metric::Failures, Metric::Duplicates, Metric::MedianLatency];
+    pub(crate) const ALL: [Metric; 4] =
+        [Metric::TotalMsgs, Metric::Failures, Metric::Duplicates, Metric::MedianLatency];
 
     /// The metric's name in config files and results.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Metric::TotalMsgs => "total_msgs",
             Metric::Failures => "failures",

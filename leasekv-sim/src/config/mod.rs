@@ -16,7 +16,7 @@
 //!
 //! This module must not depend on how a run proceeds, nor on how it is judged.
 
-pub mod built_in;
+pub(crate) mod built_in;
 mod disk;
 mod events;
 mod faults;
@@ -24,17 +24,20 @@ mod file;
 mod metric;
 mod repeated_keys;
 mod section;
-pub mod suite;
+pub(crate) mod suite;
 mod warnings;
 
-pub use disk::DEFAULT_DISK_FAULTS;
-pub use events::PlannedEvent;
-pub use faults::{DRIFT_BOUND_PPM, Faults, Latency};
+pub(crate) use disk::DEFAULT_DISK_FAULTS;
+pub(crate) use events::PlannedEvent;
+#[cfg(test)]
+pub(crate) use faults::DRIFT_BOUND_PPM;
+pub use faults::Faults;
+pub(crate) use faults::Latency;
+pub use file::Config;
+pub(crate) use file::MIN_LIFETIME_SECONDS;
 #[cfg(test)]
 pub(crate) use file::tests;
-pub use file::{Config, MIN_LIFETIME_SECONDS};
-pub use metric::Metric;
+pub(crate) use metric::Metric;
 pub(crate) use repeated_keys::repeated_keys;
-pub use section::ConfigError;
 pub(crate) use section::as_number;
 pub(crate) use warnings::warnings;

@@ -4,7 +4,7 @@
 
 /// One of the university course's seventeen tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Test {
+pub(crate) struct Test {
     /// The name of the test's config file, without directory and extension.
     pub name: &'static str,
     /// The heading under which the test is listed.
@@ -23,7 +23,7 @@ const PARTITION: &str = "Partition";
 const ADVANCED: &str = "Advanced";
 
 /// The university course's seventeen tests, in the order in which they are run.
-pub const TESTS: [Test; 17] = [
+pub(crate) const TESTS: [Test; 17] = [
     test("simple-1", BASIC, "no faults, 80 % gets"),
     test("simple-2", BASIC, "no faults, 80 % puts"),
     test("unreliable-1", UNRELIABLE, "5 % of the messages lost"),

@@ -9,6 +9,6 @@
 //!
 //! A driver must leave decisions to the simulation, such as when to send a request or partition the network.
 
-pub mod python;
-pub mod real;
+pub(crate) mod python;
+pub(crate) mod real;
 pub mod virtual_time;

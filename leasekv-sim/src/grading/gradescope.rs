@@ -16,7 +16,7 @@ use crate::verdict::samples::Sweep;
 /// # Errors
 ///
 /// If `points` has no entry for a test.
-pub fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) -> Result<String, String> {
+pub(crate) fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) -> Result<String, String> {
     let mut total = 0.0;
     let mut tests: Vec<Value> = Vec::with_capacity(sweeps.len());
     for sweep in sweeps {
@@ -57,7 +57,7 @@ fn tiers(sweep: &Sweep, points: &Points) -> String {
 }
 
 /// Returns the contents of `results.json` for a submission that cannot be tested at all: a score of 0, and the reason.
-pub fn refusal(why: &str) -> String {
+pub(crate) fn refusal(why: &str) -> String {
     file(json!({"score": 0, "output": why, "output_format": "text"}))
 }
 

@@ -8,7 +8,7 @@ use super::{EXCUSED, description, flaws, good_runs, is_good, why};
 use crate::verdict::samples::Sweep;
 
 /// Returns the results as XML, with a test case for each config. A case whose runs are all excused is skipped.
-pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
+pub(crate) fn xml(sweeps: &[Sweep], took: Duration) -> String {
     let has_failed = |sweep: &&Sweep| good_runs(sweep) < sweep.samples.len();
     let (tests, failures) = (sweeps.len(), sweeps.iter().filter(has_failed).count());
     let seconds = took.as_secs_f64();

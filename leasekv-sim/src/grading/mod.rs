@@ -10,9 +10,9 @@
 //!
 //! This module uses only the results of runs. It must never write a file.
 
-pub mod gradescope;
-pub mod junit;
-pub mod points;
+pub(crate) mod gradescope;
+pub(crate) mod junit;
+pub(crate) mod points;
 
 use std::fmt::Write as _;
 

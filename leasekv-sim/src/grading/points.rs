@@ -28,7 +28,7 @@ const MAX_TIER_FACTOR: f64 = 2.0;
 const MAX_TYPOS: usize = 3;
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Points {
+pub(crate) struct Points {
     tests: BTreeMap<String, f64>,
     tiers: Option<TierFactors>,
     /// The factor for a run that has passed with a flaw.
@@ -91,7 +91,7 @@ impl Points {
     /// # Errors
     ///
     /// A description of the problem in one line.
-    pub fn read(bytes: &[u8]) -> Result<Points, String> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Points, String> {
         const SHAPE: &str = "not an object with a number for each test";
         let json = text::decode(bytes)?;
         let mut keys: BTreeMap<String, Value> =
@@ -119,7 +119,7 @@ impl Points {
     /// # Errors
     ///
     /// If the test is not listed and there is no default.
-    pub fn of(&self, test: &str) -> Result<f64, String> {
+    pub(crate) fn of(&self, test: &str) -> Result<f64, String> {
         let points = self.tests.get(test).or_else(|| self.tests.get(DEFAULT));
         points.copied().ok_or_else(|| format!("no points for {test}, and no {DEFAULT:?}"))
     }
@@ -129,7 +129,7 @@ impl Points {
     /// # Errors
     ///
     /// One line with the first other name, and a similar one if there is any.
-    pub fn check_names(&self, tests: &BTreeSet<String>) -> Result<(), String> {
+    pub(crate) fn check_names(&self, tests: &BTreeSet<String>) -> Result<(), String> {
         let Some(name) = self.tests.keys().find(|name| *name != DEFAULT && !tests.contains(*name)) else {
             return Ok(());
         };

@@ -75,7 +75,7 @@ pub(crate) fn with_code(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -
 
 /// Creates the HTML page that summarises many runs. `sweeps` holds the results for each config. `planned` is the number
 /// of runs that the user asked for, including any that were skipped after an interrupt.
-pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
+pub(crate) fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
         [one] => format!("{}, {}", one.config, crate::verdict::causes::plural(one.samples.len() as u64, "run")),
         _ => format!("{} configs", sweeps.len()),

@@ -19,7 +19,7 @@ const QUOTED_CHARACTERS: usize = 120;
 
 /// The reason why a datagram is not a valid message, in one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DecodeError {
+pub(crate) enum DecodeError {
     /// The datagram is empty or not UTF-8 text.
     Unreadable(String),
     /// The datagram is valid UTF-8, but not a valid message. For example, it is not JSON or lacks a required field.
@@ -43,7 +43,7 @@ impl std::error::Error for DecodeError {}
 /// # Errors
 ///
 /// If the datagram is not a JSON object with a well-formed header (`src`, `dst`, `leader` and `type`).
-pub fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, DecodeError> {
+pub(crate) fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, DecodeError> {
     if bytes.is_empty() {
         return Err(DecodeError::Unreadable("empty".to_owned()));
     }
@@ -127,7 +127,7 @@ fn answer<'a>(
 }
 
 /// Encodes a client's request as a datagram.
-pub fn encode(request: &ClientRequest, to: Id) -> Vec<u8> {
+pub(crate) fn encode(request: &ClientRequest, to: Id) -> Vec<u8> {
     #[derive(Serialize)]
     struct WireRequest<'a> {
         src: Id,

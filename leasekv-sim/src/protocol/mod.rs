@@ -10,8 +10,8 @@
 //!
 //! This module must not depend on how replicas agree, nor on the settings of a run, and must never use a socket.
 
-pub mod datagram;
+pub(crate) mod datagram;
 pub mod message;
 mod python;
-pub mod roster;
+pub(crate) mod roster;
 pub(crate) mod stderr;

@@ -4,21 +4,21 @@
 
 use leasekv::id::Id;
 
-pub const DEFAULT_CLIENTS: usize = 8;
+pub(crate) const DEFAULT_CLIENTS: usize = 8;
 
 /// The gap between replica IDs and client IDs. With 5 replicas, the first client has the ID 5 + 16 = 21.
 const CLIENT_ID_OFFSET: usize = 16;
 
 /// The IDs of a run's replicas and clients. Replica IDs start at `0000`. Client IDs follow after a gap of 16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roster {
+pub(crate) struct Roster {
     replicas: usize,
     clients: usize,
 }
 
 /// The participant or group that an ID names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Party {
+pub(crate) enum Party {
     /// The replica with this index.
     Replica(usize),
     /// The client with this index.
@@ -32,39 +32,39 @@ pub enum Party {
 impl Roster {
     /// A placeholder ID that belongs to no replica or client. IDs must be spelled exactly, so a misspelling such as
     /// `000a` for `000A` is parsed as this placeholder.
-    pub const UNASSIGNED_ID: Id = Id(0xFFFE);
+    pub(crate) const UNASSIGNED_ID: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of
     /// clients.
-    pub fn new(replicas: usize) -> Self {
+    pub(crate) fn new(replicas: usize) -> Self {
         Roster { replicas, clients: DEFAULT_CLIENTS }
     }
 
     /// Changes the number of clients (1 to 64 in a valid config).
-    pub fn with_clients(self, clients: usize) -> Self {
+    pub(crate) fn with_clients(self, clients: usize) -> Self {
         Roster { clients, ..self }
     }
 
-    pub fn clients(&self) -> usize {
+    pub(crate) fn clients(&self) -> usize {
         self.clients
     }
 
-    pub fn replicas(&self) -> usize {
+    pub(crate) fn replicas(&self) -> usize {
         self.replicas
     }
 
     /// Returns the ID of the replica with this index.
-    pub fn replica(&self, index: usize) -> Id {
+    pub(crate) fn replica(&self, index: usize) -> Id {
         id(index)
     }
 
     /// Returns the ID of the client with this index.
-    pub fn client(&self, index: usize) -> Id {
+    pub(crate) fn client(&self, index: usize) -> Id {
         id(self.replicas + CLIENT_ID_OFFSET + index)
     }
 
     /// Returns what `id` refers to: a replica, a client, the broadcast address, or nothing.
-    pub fn party(&self, id: Id) -> Party {
+    pub(crate) fn party(&self, id: Id) -> Party {
         let number = usize::from(id.0);
         let first_client = self.replicas + CLIENT_ID_OFFSET;
         if id == Id::BROADCAST {
@@ -79,7 +79,7 @@ impl Roster {
     }
 
     /// Returns the index of the replica that `id` names, if it names one.
-    pub fn replica_index(&self, id: Id) -> Option<usize> {
+    pub(crate) fn replica_index(&self, id: Id) -> Option<usize> {
         match self.party(id) {
             Party::Replica(index) => Some(index),
             _ => None,

@@ -13,7 +13,7 @@ use leasekv::id::Id;
 const MAX_BYTES: usize = 64 << 20;
 
 /// When something happened, and at which replica.
-pub type Moment = (Duration, Id);
+pub(crate) type Moment = (Duration, Id);
 
 /// The messages and requests of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -60,7 +60,7 @@ pub struct Request {
 
 impl Exchange {
     /// Adds a message. Returns `false` if the exchange has become too large.
-    pub fn add_datagram(&mut self, time: Duration, (from, to): (Id, Id), fate: Fate, bytes: &[u8]) -> bool {
+    pub(crate) fn add_datagram(&mut self, time: Duration, (from, to): (Id, Id), fate: Fate, bytes: &[u8]) -> bool {
         let text = match self.datagrams.last() {
             Some(last) if last.text.as_bytes() == bytes => Arc::clone(&last.text),
             _ => Arc::from(String::from_utf8_lossy(bytes)),
@@ -71,7 +71,7 @@ impl Exchange {
     }
 
     /// Adds a request, unless it is a retry.
-    pub fn add_request(&mut self, time: Duration, number: u32, request: &ClientRequest) {
+    pub(crate) fn add_request(&mut self, time: Duration, number: u32, request: &ClientRequest) {
         if number as usize == self.requests.len() {
             self.requests.push(Request {
                 number,

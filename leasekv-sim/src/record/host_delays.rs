@@ -31,7 +31,7 @@ pub enum Waiter {
 }
 
 impl HostDelays {
-    pub fn note_stall(&mut self, duration: Duration) {
+    pub(crate) fn note_stall(&mut self, duration: Duration) {
         self.stalls += 1;
         self.longest_stall = self.longest_stall.max(duration);
     }

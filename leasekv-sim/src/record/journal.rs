@@ -109,7 +109,7 @@ impl<D> Message<D> {
         }
     }
 
-    pub fn with_data<E>(self, data: E) -> Message<E> {
+    pub(crate) fn with_data<E>(self, data: E) -> Message<E> {
         Message {
             number: self.number,
             time_ns: self.time_ns,
@@ -188,12 +188,12 @@ impl<P> Journal<P> {
     }
 
     /// Returns the number that the next message will get.
-    pub fn next_number(&self) -> MessageNumber {
+    pub(crate) fn next_number(&self) -> MessageNumber {
         self.messages.len() + self.left_out
     }
 
     /// Records `time` as the send time of every message whose sender is `from` and whose number is at least `first`.
-    pub fn note_sent(&mut self, first: MessageNumber, from: Id, time: Duration) {
+    pub(crate) fn note_sent(&mut self, first: MessageNumber, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {
                 message.sent_ns = Some(nanoseconds(time));
@@ -202,7 +202,7 @@ impl<P> Journal<P> {
     }
 
     /// Records that a message arrived at `time`.
-    pub fn note_arrived(&mut self, number: MessageNumber, time: Duration) {
+    pub(crate) fn note_arrived(&mut self, number: MessageNumber, time: Duration) {
         if let Some(message) = self.find(number) {
             message.arrived_ns = Some(nanoseconds(time));
             message.fate = Fate::Delivered;
@@ -210,7 +210,7 @@ impl<P> Journal<P> {
     }
 
     /// Marks a recorded message as undelivered, with `fate` as the reason.
-    pub fn note_undelivered(&mut self, number: MessageNumber, fate: Fate) {
+    pub(crate) fn note_undelivered(&mut self, number: MessageNumber, fate: Fate) {
         if let Some(message) = self.find(number) {
             message.fate = fate;
         }
@@ -222,13 +222,13 @@ impl<P> Journal<P> {
     }
 
     /// Returns all kept messages, in the order of their numbers.
-    pub fn into_messages(mut self) -> Vec<Message<Data<P>>> {
+    pub(crate) fn into_messages(mut self) -> Vec<Message<Data<P>>> {
         renumber(&mut self.messages);
         self.messages
     }
 
     /// Records how a client reacted to the answer with this message number.
-    pub fn note_effect(&mut self, number: MessageNumber, effect: Effect) {
+    pub(crate) fn note_effect(&mut self, number: MessageNumber, effect: Effect) {
         if let Some(message) = self.find(number) {
             message.effect = Some(effect);
         }

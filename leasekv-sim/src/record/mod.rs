@@ -18,15 +18,15 @@
 //! This module must not depend on the code that fills in, judges or prints these records. It must never influence a
 //! run.
 
-pub mod exchange;
+pub(crate) mod exchange;
 pub mod history;
-pub mod host_delays;
+pub(crate) mod host_delays;
 pub mod journal;
-pub mod observed;
-pub mod run_data;
+pub(crate) mod observed;
+pub(crate) mod run_data;
 pub(crate) mod sight;
-pub mod stats;
-pub mod status;
+pub(crate) mod stats;
+pub(crate) mod status;
 pub(crate) mod syntax;
-pub mod time;
-pub mod timeline;
+pub(crate) mod time;
+pub(crate) mod timeline;

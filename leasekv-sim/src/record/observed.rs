@@ -12,9 +12,9 @@ use crate::protocol::message::{Mid, Op};
 use leasekv::id::Id;
 
 /// The largest number of examples that are kept for each kind of event.
-pub const MAX_EXAMPLES: usize = 1_000;
+pub(crate) const MAX_EXAMPLES: usize = 1_000;
 /// The number of redirects that are kept for each request. Only the latest ones are kept.
-pub const MAX_HOPS: usize = 6;
+pub(crate) const MAX_HOPS: usize = 6;
 /// Two of the clients' complaints about an answer.
 pub(crate) const ANSWERED_BEFORE: &str = "answer to an attempt that was redirected or failed before";
 pub(crate) const WITHOUT_VALUE: &str = "without a string as `value`";
@@ -98,7 +98,7 @@ impl<T> Counted<T> {
 }
 
 /// Adds an example if the list has fewer than [`MAX_EXAMPLES`].
-pub fn push_example<T>(list: &mut Vec<T>, one: T) {
+pub(crate) fn push_example<T>(list: &mut Vec<T>, one: T) {
     if list.len() < MAX_EXAMPLES {
         list.push(one);
     }
@@ -140,11 +140,11 @@ pub struct ObservedReplica {
 
 impl ObservedReplica {
     /// When the replica was killed or died. `None` if it runs at the end.
-    pub fn down_since(&self) -> Option<Duration> {
+    pub(crate) fn down_since(&self) -> Option<Duration> {
         self.killed.or(self.death.as_ref().map(|death| death.time))
     }
 
-    pub fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         self.down_since().is_none()
     }
 
@@ -209,7 +209,7 @@ impl Printed {
     }
 
     /// Whether the output is still below `limit`, so that another line is allowed.
-    pub fn is_within(&self, limit: Printed) -> bool {
+    pub(crate) fn is_within(&self, limit: Printed) -> bool {
         self.lines < limit.lines && self.bytes < limit.bytes
     }
 }
@@ -225,7 +225,7 @@ pub struct Redirects {
 }
 
 /// The grace period after a replica's death. Redirects to the dead replica are reported only after this period.
-pub const DEATH_GRACE_PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const DEATH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A request that was redirected repeatedly.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -365,7 +365,7 @@ pub struct TwoLeaders {
 
 /// A phase of a run, such as an election. Messages are counted separately for each phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// No request was made or answered recently, a living leader is known, and the network is not partitioned.
     Idle,
     /// Clients were active: a request or an answer was sent less than [`BUSY_PERIOD`] ago.
@@ -377,12 +377,12 @@ pub enum Phase {
 }
 
 /// How long a run stays in [`Phase::Steady`] after a request or an answer.
-pub const BUSY_PERIOD: Duration = Duration::from_millis(50);
+pub(crate) const BUSY_PERIOD: Duration = Duration::from_millis(50);
 
 impl Phase {
-    pub const ALL: [Phase; 4] = [Phase::Idle, Phase::Steady, Phase::Election, Phase::Partition];
+    pub(crate) const ALL: [Phase; 4] = [Phase::Idle, Phase::Steady, Phase::Election, Phase::Partition];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Phase::Idle => "idle",
             Phase::Steady => "steady",

@@ -63,7 +63,7 @@ impl Counters {
     }
 
     /// Records that replicas sent each other `number` messages of type `kind`.
-    pub fn count_messages(&mut self, kind: &str, number: u64) {
+    pub(crate) fn count_messages(&mut self, kind: &str, number: u64) {
         self.total_msgs += number;
         if let Some(count) = self.messages_by_type.get_mut(kind) {
             *count += number;
@@ -82,18 +82,18 @@ impl Counters {
 }
 
 /// Returns the median. If there are two middle values, returns the higher one, as the course's own simulator does.
-pub fn median(times: &[Duration]) -> Option<Duration> {
+pub(crate) fn median(times: &[Duration]) -> Option<Duration> {
     nth_smallest(times, times.len() / 2)
 }
 
 /// Returns a nearest-rank percentile of `times`. For example, a `quantile` of 0.99 gives the 99th percentile.
-pub fn percentile(times: &[Duration], quantile: f64) -> Option<Duration> {
+pub(crate) fn percentile(times: &[Duration], quantile: f64) -> Option<Duration> {
     let rank = (quantile * times.len() as f64).ceil() as usize;
     nth_smallest(times, rank.saturating_sub(1))
 }
 
 /// Returns the arithmetic mean.
-pub fn mean(times: &[Duration]) -> Option<Duration> {
+pub(crate) fn mean(times: &[Duration]) -> Option<Duration> {
     let count = u32::try_from(times.len()).ok().filter(|&count| count > 0)?;
     Some(times.iter().sum::<Duration>() / count)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasekv::id::Id;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
+pub(crate) struct Status {
     /// The config's name.
     pub config: String,
     /// The time since the start of the run.

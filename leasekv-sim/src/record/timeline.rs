@@ -287,7 +287,7 @@ impl Timeline {
     }
 
     /// Records a leader change. If the list is full, the change is only counted.
-    pub fn note_leader(&mut self, time: Duration, leader: Id) {
+    pub(crate) fn note_leader(&mut self, time: Duration, leader: Id) {
         if self.leaders.len() < MAX_LEADERS {
             self.leaders.push(Leader { time, leader });
         } else {

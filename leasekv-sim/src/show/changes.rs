@@ -12,7 +12,7 @@ const MAX_NAMED: usize = 5;
 
 /// Formats a comparison with earlier runs: a table of the changed metrics, and a summary sentence. `baseline` is the
 /// name of the file with the earlier runs.
-pub fn text(comparison: &Comparison, baseline: &str) -> String {
+pub(crate) fn text(comparison: &Comparison, baseline: &str) -> String {
     let mut text = String::new();
     let worse = comparison.changes.iter().filter(|it| it.is_worse()).count();
     if !comparison.changes.is_empty() {

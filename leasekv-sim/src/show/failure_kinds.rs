@@ -21,7 +21,7 @@ const MIN_RANDOM_WORD_LENGTH: usize = 16;
 
 /// A group of runs that used the same config and failed in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FailureKind {
+pub(crate) struct FailureKind {
     pub config: String,
     /// The text by which these runs were grouped; see [`group_key`].
     pub group_key: String,
@@ -49,7 +49,7 @@ pub(crate) fn group_key(cause: &Diagnosis) -> String {
 
 /// Returns the facts that tell the causes of wrong values apart: where the value came from, and in which role the
 /// replica answered.
-pub fn wrong_value_key(wrong: &WrongValue) -> String {
+pub(crate) fn wrong_value_key(wrong: &WrongValue) -> String {
     let claims_to_lead = wrong.named_leader == wrong.by;
     let is_deposed = wrong.leader.is_some_and(|leader| leader != wrong.by);
     let has_acknowledged = wrong.acknowledged.is_some_and(|(_, by)| by == wrong.by);
@@ -62,12 +62,12 @@ pub fn wrong_value_key(wrong: &WrongValue) -> String {
 }
 
 /// Returns the beginning of [`describe`]. The result is the same for all runs that failed in the same way.
-pub fn normalize(text: &str) -> String {
+pub(crate) fn normalize(text: &str) -> String {
     truncated(describe(text), MAX_TEXT)
 }
 
 /// Returns the first line of a text, with every number, ID and random word replaced by `N`.
-pub fn describe(text: &str) -> String {
+pub(crate) fn describe(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default().trim();
     let mut plain = String::new();
     let mut word = String::new();
@@ -97,15 +97,16 @@ fn truncated(text: String, characters: usize) -> String {
     }
 }
 
+#[cfg(test)]
+pub(crate) fn table(kinds: &[&FailureKind], sweeps: &[Sweep], report_command: impl Fn(&Path) -> String) -> String {
+    table_within(None, kinds, sweeps, report_command)
+}
+
 /// Returns a table of the kinds of failures, most frequent first; empty if there were none.
 ///
 /// Below the table, each kind gets a shell command that renders its worst run as HTML. `report_command` builds that
 /// command from the path of the run's trace.
-pub fn table(kinds: &[&FailureKind], sweeps: &[Sweep], report_command: impl Fn(&Path) -> String) -> String {
-    table_within(None, kinds, sweeps, report_command)
-}
-
-/// Like [`table`], for a terminal of `columns`.
+/// The table fits a terminal of `columns`.
 pub(crate) fn table_within(
     columns: Option<u16>,
     kinds: &[&FailureKind],

@@ -19,18 +19,18 @@
 //! This module must never decide whether a run passes, nor depend on the driver that executed the run. Only `terminal`
 //! and `progress` print anything. The other files just build strings.
 
-pub mod changes;
+pub(crate) mod changes;
 mod excerpt;
-pub mod failure_kinds;
-pub mod output;
-pub mod paint;
-pub mod progress;
+pub(crate) mod failure_kinds;
+pub(crate) mod output;
+pub(crate) mod paint;
+pub(crate) mod progress;
 pub(crate) mod reasons;
 pub(crate) mod repeats;
-pub mod strip;
-pub mod summary;
-pub mod table;
-pub mod terminal;
+pub(crate) mod strip;
+pub(crate) mod summary;
+pub(crate) mod table;
+pub(crate) mod terminal;
 pub(crate) mod why;
 pub(crate) mod wrap;
 

@@ -24,12 +24,12 @@ use crate::world::storm::is_storm;
 use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
-pub fn milliseconds(time: Option<Duration>) -> String {
+pub(crate) fn milliseconds(time: Option<Duration>) -> String {
     time.map_or_else(|| "-".to_owned(), |time| format!("{:.3} ms", time.as_secs_f64() * 1e3))
 }
 
 /// Formats a metric's value.
-pub fn value(metric: Metric, value: Option<f64>) -> String {
+pub(crate) fn value(metric: Metric, value: Option<f64>) -> String {
     match (metric, value) {
         (Metric::MedianLatency, Some(seconds)) => format!("{:.3} ms", seconds * 1e3),
         (_, Some(number)) => format!("{number:.0}"),
@@ -38,20 +38,19 @@ pub fn value(metric: Metric, value: Option<f64>) -> String {
 }
 
 /// Returns the first line of output. `seed` is `None` if the heading covers several runs.
-pub fn heading(config: &str, program: &str, seed: Option<u64>, paint: Paint) -> String {
+pub(crate) fn heading(config: &str, program: &str, seed: Option<u64>, paint: Paint) -> String {
     let seed = seed.map_or_else(String::new, |seed| format!(", seed {seed}"));
     paint.heading(&format!("# Running {config} with {program}{seed}")) + "\n"
 }
 
 /// Returns the purpose of the run, which is shown below the heading. The text is empty if the config contains none.
-pub fn purpose(config: &Config) -> String {
+pub(crate) fn purpose(config: &Config) -> String {
     let purpose = config.purpose.as_ref();
     purpose.map_or_else(String::new, |purpose| format!("{purpose}\n"))
 }
 
-/// Returns the complete report of a single run. `output_shown` tells whether the replicas' output was already shown
-/// above.
-pub fn report(report: &Report, output_shown: bool, paint: Paint) -> String {
+#[cfg(test)]
+pub(crate) fn report(report: &Report, output_shown: bool, paint: Paint) -> String {
     checks((report, &report.causes), Told::All, output_shown, paint) + &verdict((report, &report.causes), paint)
 }
 
@@ -74,11 +73,7 @@ pub(crate) fn verdict((report, causes): (&Report, &[Diagnosis]), paint: Paint) -
 
 /// Returns the report of a single run that the simulator has cut short for the reason `why`. The course's rules are
 /// left out, because they apply only to whole runs.
-pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
-    aborted_with_chart(report, why, "", paint)
-}
-
-/// Like [`aborted_report`], with `chart` above the verdict.
+/// `chart` stands above the verdict.
 pub(crate) fn aborted_with_chart(report: &Report, why: &str, chart: &str, paint: Paint) -> String {
     let mut text = format!("\n{}\n\n", paint.heading("# Simulation Aborted"));
     let _ = write_statistics(&mut text, report, paint).and_then(|()| write_failures(&mut text, report, paint));
@@ -165,7 +160,7 @@ fn correctness(report: &Report) -> String {
 }
 
 /// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.
-pub const ESTIMATED: &str = "Times are estimates, because the seed decides how long the program computes.";
+pub(crate) const ESTIMATED: &str = "Times are estimates, because the seed decides how long the program computes.";
 
 const SLOWED: &str = "A storm of retries was slowed down: real time has other counts and latencies.";
 
@@ -363,14 +358,14 @@ fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fm
 }
 
 /// Formats the latency of requests as `p50 / p99 / max`.
-pub fn request_latency(latencies: &[Duration]) -> String {
+pub(crate) fn request_latency(latencies: &[Duration]) -> String {
     let at = |quantile| milliseconds(percentile(latencies, quantile));
     format!("{} / {} / {}", at(0.5), at(0.99), at(1.0))
 }
 
 /// Lists how long each outage lasted, or returns `none`. An outage begins when a leader is killed, and ends with the
 /// next acknowledged put.
-pub fn outages(report: &Report) -> String {
+pub(crate) fn outages(report: &Report) -> String {
     let outages = &report.counters.outages;
     match outages.is_empty() {
         true => "none".to_owned(),
@@ -483,7 +478,7 @@ fn write_errors(
 
 /// Returns the cause of a failed run in one line. A violated Raft invariant takes priority, because any other errors
 /// follow from it.
-pub fn cause(report: &Report, found: Option<&Violation>) -> String {
+pub(crate) fn cause(report: &Report, found: Option<&Violation>) -> String {
     let promise = found.filter(|found| found.kind == "invariant");
     let said = match (promise, report.main_cause(), found) {
         (Some(found), _, _) | (None, None, Some(found)) => {
@@ -499,31 +494,32 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
 
 /// Explains a failed run: why it failed, when, and which commands show its HTML page and open a debugger. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
-pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
+pub(crate) fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
     why::explanation((report, &report.causes), found, command, Told::All, paint)
 }
 
 /// Formats the result line for an interrupted run in a series.
-pub fn interrupted_line(report: &Report) -> String {
+pub(crate) fn interrupted_line(report: &Report) -> String {
     let (name, seed, after) = (&report.config.name, report.seed, report.duration);
     let after = after.as_secs_f64();
     format!("  Interrupted after {after:.1} s, not judged: {name} (seed {seed})\n")
 }
 
 /// Formats the result line for a run in a series that the simulator has cut short for the reason `why`.
-pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
+pub(crate) fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
     let (mark, name) = (paint.bad("[FAIL]"), &report.config.name);
     let (seed, after) = (report.seed, report.duration.as_secs_f64());
     format!("  {mark} {name:<13} Aborted after {after:.1} s, {why} (seed {seed})\n")
 }
 
-/// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
-/// run has passed, its errors follow.
-pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
+#[cfg(test)]
+pub(crate) fn test_line(description: &str, report: &Report, paint: Paint) -> String {
     line_of_test(description, (report, &report.causes), Told::All, paint)
 }
 
-/// Like [`test_line`]. In a terminal of few columns, the grades are shorter, and the description is left out.
+/// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
+/// run has passed, its errors follow.
+/// In a terminal of few columns, the grades are shorter, and the description is left out.
 pub(crate) fn line_of_test(
     description: &str,
     (report, causes): (&Report, &[Diagnosis]),
@@ -561,7 +557,7 @@ pub(crate) fn line_of_test(
 }
 
 /// Returns the heading of a group of tests.
-pub fn group(name: &str, paint: Paint) -> String {
+pub(crate) fn group(name: &str, paint: Paint) -> String {
     paint.heading(&format!("{name} tests")) + "\n"
 }
 

@@ -6,14 +6,14 @@ use crate::verdict::scoring::Tier;
 
 /// Applies colours to texts, or leaves them plain.
 #[derive(Clone, Copy, Debug)]
-pub struct Paint {
+pub(crate) struct Paint {
     colour: bool,
     /// The terminal's width; `None` if the output is not a terminal.
     pub(super) columns: Option<u16>,
 }
 
 impl Paint {
-    pub fn new(colour: bool) -> Self {
+    pub(crate) fn new(colour: bool) -> Self {
         Paint { colour, columns: None }
     }
 
@@ -21,7 +21,7 @@ impl Paint {
         Paint { columns, ..self }
     }
 
-    pub fn colour(self) -> bool {
+    pub(crate) fn colour(self) -> bool {
         self.colour
     }
 
@@ -29,7 +29,7 @@ impl Paint {
         style.force_styling(self.colour).apply_to(text).to_string()
     }
 
-    pub fn heading(self, text: &str) -> String {
+    pub(crate) fn heading(self, text: &str) -> String {
         self.apply(Style::new().bold(), text)
     }
 
@@ -38,16 +38,16 @@ impl Paint {
     }
 
     /// Formats an error or a failure.
-    pub fn bad(self, text: &str) -> String {
+    pub(crate) fn bad(self, text: &str) -> String {
         self.apply(Style::new().red().bold(), text)
     }
 
-    pub fn warning(self, text: &str) -> String {
+    pub(crate) fn warning(self, text: &str) -> String {
         self.apply(Style::new().yellow(), text)
     }
 
     /// Gives a text one of several colours, so that neighbouring items can be distinguished.
-    pub fn palette(self, which: usize, text: &str) -> String {
+    pub(crate) fn palette(self, which: usize, text: &str) -> String {
         const COLOURS: [u8; 6] = [39, 214, 43, 176, 220, 110];
         self.apply(Style::new().color256(COLOURS[which % COLOURS.len()]), text)
     }

@@ -135,7 +135,7 @@ fn describe(status: &Status) -> String {
 
 /// Creates a progress bar for a batch of runs, showing runs per second and the time left. The bar is hidden unless
 /// stderr is a terminal.
-pub fn of_sweeps(runs: u64) -> ProgressBar {
+pub(crate) fn of_sweeps(runs: u64) -> ProgressBar {
     let target = ProgressDrawTarget::stderr_with_hz(DRAWN_PER_SECOND);
     let style = ProgressStyle::with_template("{prefix} [{bar:24.cyan}] {pos}/{len} runs, {per_sec}, {eta} left")
         .map_or_else(|_| ProgressStyle::default_bar(), |style| style.progress_chars("=> "));

@@ -24,7 +24,7 @@ const MIN_SLICES: usize = 20;
 const MIN_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
-pub struct ChartStyle {
+pub(crate) struct ChartStyle {
     /// The terminal's width; `None` if the output is not a terminal.
     pub columns: Option<u16>,
     /// Whether the chart may use non-ASCII characters.
@@ -33,7 +33,7 @@ pub struct ChartStyle {
 }
 
 /// Draws a run as a text chart. Returns an empty string if the run's duration is zero.
-pub fn chart(report: &Report, style: ChartStyle) -> String {
+pub(crate) fn chart(report: &Report, style: ChartStyle) -> String {
     let total = report.duration;
     if total.is_zero() {
         return String::new();
@@ -68,7 +68,7 @@ pub fn chart(report: &Report, style: ChartStyle) -> String {
 }
 
 /// Whether the terminal supports more than ASCII, according to the environment variables.
-pub fn supports_unicode() -> bool {
+pub(crate) fn supports_unicode() -> bool {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let locale = set("LC_ALL").or_else(|| set("LC_CTYPE")).or_else(|| set("LANG"));
     locale.is_some_and(|locale| {

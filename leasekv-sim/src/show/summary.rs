@@ -17,7 +17,7 @@ const MAX_LISTED: usize = 20;
 
 /// Returns the distribution of every metric over the seeds, with one row for each config. The text is empty if there
 /// were no runs.
-pub fn tables(sweeps: &[Sweep]) -> String {
+pub(crate) fn tables(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     if sweeps.iter().all(|sweep| sweep.samples.is_empty()) {
         return text;
@@ -175,7 +175,7 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
 
 /// Lists a config's first few violations and failed runs, each with a shell command that reproduces it. The rest are
 /// only counted.
-pub fn failures(sweep: &Sweep) -> String {
+pub(crate) fn failures(sweep: &Sweep) -> String {
     let command = &sweep.command;
     let mut text = String::new();
     let mut listed = 0;

@@ -26,7 +26,7 @@ const SHARED: char = '*';
 
 /// Returns a table with one row per run, followed by how many of the `tests` passed. `columns` is the terminal's width,
 /// or `None` if the output is not a terminal.
-pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16>) -> String {
+pub(crate) fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16>) -> String {
     let wide = full(reports, paint).to_string();
     let table = match columns {
         Some(columns) if !fits(&wide, columns) => format!("{}\n{MARKS}", compact(reports, paint, columns)),

@@ -29,18 +29,18 @@ enum Command {
 
 /// A handle with which other threads can write lines.
 #[derive(Clone, Debug)]
-pub struct LineSender(SyncSender<Command>);
+pub(crate) struct LineSender(SyncSender<Command>);
 
 impl LineSender {
     /// Writes a line. Blocks if too many lines are waiting.
-    pub fn send(&self, line: String) {
+    pub(crate) fn send(&self, line: String) {
         let _ = self.0.send(Command::Text(line + "\n"));
     }
 }
 
 /// The simulator's output: a terminal, or a file or pipe if stdout is redirected.
 #[derive(Debug)]
-pub struct Terminal {
+pub(crate) struct Terminal {
     commands: SyncSender<Command>,
     backlog: VecDeque<String>,
     /// The first error that occurred while writing to stdout.
@@ -59,7 +59,7 @@ impl Terminal {
     /// # Errors
     ///
     /// If the thread cannot be started.
-    pub fn open() -> io::Result<Terminal> {
+    pub(crate) fn open() -> io::Result<Terminal> {
         let (commands, received) = sync_channel(MAX_WAITING);
         let write_error = Arc::new(OnceLock::new());
         let error = Arc::clone(&write_error);
@@ -79,7 +79,7 @@ impl Terminal {
 
     /// Returns a handle for another thread. `may_show_progress` tells whether the handle may update the progress bar.
     /// Only one handle may do this.
-    pub fn for_another_thread(&self, may_show_progress: bool) -> Terminal {
+    pub(crate) fn for_another_thread(&self, may_show_progress: bool) -> Terminal {
         Terminal {
             commands: self.commands.clone(),
             backlog: VecDeque::new(),
@@ -92,7 +92,7 @@ impl Terminal {
     }
 
     /// Whether to use colours on stdout.
-    pub fn colour(&self) -> bool {
+    pub(crate) fn colour(&self) -> bool {
         self.colour
     }
 
@@ -101,23 +101,23 @@ impl Terminal {
     }
 
     /// Returns the width of the terminal, if stdout is one.
-    pub fn columns(&self) -> Option<u16> {
+    pub(crate) fn columns(&self) -> Option<u16> {
         columns()
     }
 
     /// Whether there is a progress bar that must be updated.
-    pub fn has_progress_bar(&self) -> bool {
+    pub(crate) fn has_progress_bar(&self) -> bool {
         self.has_progress_bar
     }
 
     /// Whether a write to stdout has failed, for example because the pipe was closed.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.write_error.get().is_some()
     }
 
     /// Writes everything that is still waiting. Returns the error if stdout could not be written. A closed pipe does
     /// not count as an error, because the reader may stop at any time.
-    pub fn close(mut self) -> Option<String> {
+    pub(crate) fn close(mut self) -> Option<String> {
         self.finish();
         let error = self.write_error.get()?;
         (error.kind() != io::ErrorKind::BrokenPipe).then(|| error.to_string())
@@ -132,12 +132,12 @@ impl Terminal {
     }
 
     /// Returns a handle with which other threads can write lines.
-    pub fn lines(&self) -> LineSender {
+    pub(crate) fn lines(&self) -> LineSender {
         LineSender(self.commands.clone())
     }
 
     /// Writes a line without ever blocking.
-    pub fn line(&mut self, line: String) {
+    pub(crate) fn line(&mut self, line: String) {
         if self.backlog.len() < MAX_BACKLOG {
             self.backlog.push_back(fitted(&line, self.columns()) + "\n");
         }
@@ -146,7 +146,7 @@ impl Terminal {
 
     /// Writes `text` without adding a newline. Blocks until the writer thread's queue has accepted all earlier output
     /// and this text.
-    pub fn text(&mut self, text: String) {
+    pub(crate) fn text(&mut self, text: String) {
         self.verbatim(fitted(&text, self.columns()));
     }
 
@@ -159,12 +159,12 @@ impl Terminal {
     }
 
     /// Shows a run's status as the progress. Does nothing if the terminal cannot keep up.
-    pub fn progress(&mut self, status: Status) {
+    pub(crate) fn progress(&mut self, status: Status) {
         self.show(|| ProgressState::Run(status));
     }
 
     /// Updates the progress bar for a batch of runs. `at_a_time` is the number of parallel runs.
-    pub fn progress_of_runs(&mut self, done: usize, total: usize, at_a_time: usize) {
+    pub(crate) fn progress_of_runs(&mut self, done: usize, total: usize, at_a_time: usize) {
         self.show(|| ProgressState::Runs { done, total, at_a_time });
     }
 
@@ -176,7 +176,7 @@ impl Terminal {
     }
 
     /// Removes the progress bar.
-    pub fn end_progress(&mut self) {
+    pub(crate) fn end_progress(&mut self) {
         if self.has_progress_bar {
             let _ = self.commands.send(Command::EndProgress);
         }

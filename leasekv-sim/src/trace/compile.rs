@@ -16,7 +16,7 @@ use leasekv::linearizability::{self, Kind};
 
 /// How a run was started. The trace records this alongside the config and the seed.
 #[derive(Clone, Debug)]
-pub struct Invocation {
+pub(crate) struct Invocation {
     pub is_virtual: bool,
     /// The replica program's path, or a descriptive name if the replicas run inside the simulator.
     pub program: String,
@@ -27,7 +27,7 @@ pub struct Invocation {
 }
 
 /// Creates the trace of a run. Without a recording, the trace contains no messages.
-pub fn compile(
+pub(crate) fn compile(
     report: &Report,
     recording: Option<Recording>,
     violations: Vec<Violation>,
@@ -81,7 +81,7 @@ pub fn compile(
 }
 
 /// Returns a run's violations in chronological order. `broken` is the consensus invariant that the run broke, if any.
-pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec<Violation> {
+pub(crate) fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec<Violation> {
     let mut found = Vec::new();
     if let Some(broken) = broken {
         found.push(Violation {
@@ -141,7 +141,7 @@ fn operation(operation: &linearizability::Operation) -> Operation {
 }
 
 /// Converts a config to JSON, including its name. Times are in seconds.
-pub fn config(config: &Config) -> Value {
+pub(crate) fn config(config: &Config) -> Value {
     let benchmarks: serde_json::Map<String, Value> = Metric::ALL
         .iter()
         .zip(config.benchmarks)

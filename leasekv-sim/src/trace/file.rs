@@ -16,7 +16,7 @@ use leasekv::text::Lines;
 /// The largest number of lines that are read. No run produces more.
 const MAX_LINES: usize = 10_000_000;
 
-pub fn digest(trace: &Trace) -> u64 {
+pub(crate) fn digest(trace: &Trace) -> u64 {
     struct Digest(DefaultHasher);
     impl Write for Digest {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -37,7 +37,7 @@ pub fn digest(trace: &Trace) -> u64 {
 /// # Errors
 ///
 /// If the trace cannot be written.
-pub fn write(trace: &Trace, to: &mut impl Write) -> io::Result<()> {
+pub(crate) fn write(trace: &Trace, to: &mut impl Write) -> io::Result<()> {
     fn line<T: Serialize>(event: &str, record: &T) -> io::Result<String> {
         // Serde's tagged enums cannot contain raw JSON values, so the tag is added by hand.
         let text = serde_json::to_string(record)?;
@@ -81,7 +81,7 @@ pub fn write(trace: &Trace, to: &mut impl Write) -> io::Result<()> {
 /// # Errors
 ///
 /// A short description of the problem, with its line number in the file.
-pub fn read(from: impl BufRead) -> Result<Trace, String> {
+pub(crate) fn read(from: impl BufRead) -> Result<Trace, String> {
     let mut trace: Option<Trace> = None;
     let mut ended = false;
     let mut now = 0;

@@ -18,16 +18,16 @@
 //! This module must not depend on the replica's code, except for the formats of its messages and state reports
 //! ([`course::state`](leasekv::course::state)). Rendering belongs in other modules.
 
-pub mod compile;
+pub(crate) mod compile;
 pub(crate) mod cut;
-pub mod file;
-pub mod record;
-pub mod recording;
-pub mod results;
-pub mod run_results;
+pub(crate) mod file;
+pub(crate) mod record;
+pub(crate) mod recording;
+pub(crate) mod results;
+pub(crate) mod run_results;
 pub(crate) mod shorten;
-pub mod validate;
+pub(crate) mod validate;
 pub(crate) mod without_source;
 
-pub use record::{End, Output, Record, Start, State, Trace, Violation};
-pub use recording::Recording;
+pub(crate) use record::{Output, State, Trace, Violation};
+pub(crate) use recording::Recording;

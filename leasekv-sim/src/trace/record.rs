@@ -11,12 +11,12 @@ use leasekv::course::state::{LogChange, StateChange};
 use leasekv::id::Id;
 
 /// The value of `format` in the first line of a trace.
-pub const FORMAT: &str = "leasekv-trace";
+pub(crate) const FORMAT: &str = "leasekv-trace";
 /// The value of `version` in the first line of a trace. Only this version of the format is written and read.
-pub const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
 #[derive(Clone, Debug)]
-pub struct Trace {
+pub(crate) struct Trace {
     /// The run's settings.
     pub start: Start,
     /// The messages, in chronological order.
@@ -38,7 +38,7 @@ pub struct Trace {
 
 impl Trace {
     /// Creates a trace that contains only the first record.
-    pub fn new(start: Start) -> Trace {
+    pub(crate) fn new(start: Start) -> Trace {
         Trace {
             start,
             messages: Vec::new(),
@@ -55,7 +55,7 @@ impl Trace {
 
 /// A line of a trace. The first is a [`Start`], the last an [`End`].
 #[derive(Clone, Debug)]
-pub enum Record {
+pub(crate) enum Record {
     /// The run's settings.
     Start(Box<Start>),
     /// A network message, either between two replicas or between a client and a replica.
@@ -76,7 +76,7 @@ pub enum Record {
 
 /// The settings of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Start {
+pub(crate) struct Start {
     /// The name of the trace format, which is always [`FORMAT`].
     pub format: String,
     /// The version of the trace format, which is always [`VERSION`].
@@ -115,7 +115,7 @@ pub struct State {
 impl State {
     /// Returns the state change that marks a replica's restart in the trace. Until the replica reports its recovered
     /// state, the trace shows it as a follower with its old term and an empty log.
-    pub fn after_restart(replica: Id, time_ns: u64) -> State {
+    pub(crate) fn after_restart(replica: Id, time_ns: u64) -> State {
         State {
             time_ns,
             replica,
@@ -149,7 +149,7 @@ pub struct Output {
 
 /// A correctness error, such as a broken invariant. It fails the run, however well the run scores otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Violation {
+pub(crate) struct Violation {
     /// The time at which the error became visible.
     pub time_ns: u64,
     /// The kind of violation:
@@ -168,7 +168,7 @@ pub struct Violation {
 
 /// An operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Operation {
+pub(crate) struct Operation {
     pub client: Id,
     /// The request's sequence number. Retries of a request keep its number.
     pub request: u32,
@@ -185,7 +185,7 @@ pub struct Operation {
 
 /// The end of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct End {
+pub(crate) struct End {
     pub time_ns: u64,
     /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic.
     pub complete: bool,

@@ -37,7 +37,7 @@ impl Recording {
 }
 
 /// Returns a datagram as a JSON value. A datagram that is not valid JSON is wrapped in a JSON string.
-pub fn to_raw_json(bytes: &[u8]) -> Box<RawValue> {
+pub(crate) fn to_raw_json(bytes: &[u8]) -> Box<RawValue> {
     let text = String::from_utf8_lossy(bytes);
     // A trace record must fit on one line. So store multi-line JSON as a string, which escapes the line breaks.
     let one_line = !text.contains(['\n', '\r']);

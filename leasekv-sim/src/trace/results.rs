@@ -30,7 +30,7 @@ const MAX_LISTED: usize = 200;
 /// - `bursts`: a histogram of how many requests the simulator sent in each iteration of its main loop
 /// - `bursts_with_events`: like `bursts`, but events such as faults are counted too
 /// - `jobs`: the number of simulations that ran in parallel
-pub fn to_json(report: &Report) -> Value {
+pub(crate) fn to_json(report: &Report) -> Value {
     let Report { config, counters, evidence, verdict, .. } = report;
     let latency = |quantile| percentile(&counters.request_latencies, quantile).map(milliseconds);
     let outages: Vec<f64> = counters.outages.iter().copied().map(milliseconds).collect();
@@ -95,7 +95,7 @@ pub fn to_json(report: &Report) -> Value {
 
 /// Returns the line that `--json` writes for a run. `command` is the command line that reproduces the run, and
 /// `violation` describes the first correctness violation, if any.
-pub fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
+pub(crate) fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
     format!("{}\n", json_object(report, is_virtual, command, violation))
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn json_object(report: &Report, is_virtual: bool, command: &str, viol
 
 /// Returns the `--json` line for a virtual-time run in which a replica panicked. The line has no metrics, because the
 /// run was aborted.
-pub fn json_line_of_panic(config: &Config, seed: u64, command: &str, violation: Option<&str>) -> String {
+pub(crate) fn json_line_of_panic(config: &Config, seed: u64, command: &str, violation: Option<&str>) -> String {
     let object = json!({
         "config": config.name, "seed": seed, "passed": false, "incomplete": true, "jobs": 1,
         "virtual": true, "command": command, "violation": violation,

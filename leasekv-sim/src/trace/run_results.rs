@@ -86,7 +86,7 @@ pub(crate) type VerdictVersions = HashMap<String, BTreeSet<u32>>;
 
 /// The runs that were read, by config. The configs are in the order in which they first occurred.
 #[derive(Debug, Default)]
-pub struct RunResults {
+pub(crate) struct RunResults {
     /// The runs of each config.
     pub sweeps: Vec<Sweep>,
     /// For each config, the versions of the rules by which its runs were judged.
@@ -101,7 +101,7 @@ impl RunResults {
     /// # Errors
     ///
     /// One line that describes the problem and gives the number of the invalid line.
-    pub fn read(&mut self, from: impl BufRead) -> Result<(), String> {
+    pub(crate) fn read(&mut self, from: impl BufRead) -> Result<(), String> {
         let mut lines = Lines::new(from);
         let runs_before = self.runs;
         while let Some((number, line)) = lines.read().map_err(|error| error.to_string())? {

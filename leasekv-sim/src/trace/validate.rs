@@ -15,11 +15,11 @@ const MAX_INDEX: u64 = 1 << 32;
 
 /// The length of each replica's log, according to that replica's state reports.
 #[derive(Debug)]
-pub struct LogLengths(HashMap<Id, u64>);
+pub(crate) struct LogLengths(HashMap<Id, u64>);
 
 impl LogLengths {
     /// Starts with a log length of 0 for each replica.
-    pub fn new(replicas: impl IntoIterator<Item = Id>) -> LogLengths {
+    pub(crate) fn new(replicas: impl IntoIterator<Item = Id>) -> LogLengths {
         LogLengths(replicas.into_iter().map(|id| (id, 0)).collect())
     }
 
@@ -28,7 +28,7 @@ impl LogLengths {
     /// # Errors
     ///
     /// A description of the problem and of what was expected.
-    pub fn apply(&mut self, state: &State) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, state: &State) -> Result<(), String> {
         let Some(length) = self.0.get_mut(&state.replica) else {
             return Err(unknown("replica", state.replica));
         };
@@ -52,7 +52,7 @@ impl LogLengths {
 /// # Errors
 ///
 /// A description of the problem and of what was expected.
-pub fn check_message(message: &Message) -> Result<(), String> {
+pub(crate) fn check_message(message: &Message) -> Result<(), String> {
     let sent = message.sent_ns.unwrap_or(message.time_ns);
     match (message.fate, message.arrived_ns) {
         (Fate::Delivered, None) => Err("`fate` is `delivered`, expected an `arrived_ns` with it".to_owned()),
@@ -69,7 +69,7 @@ pub fn check_message(message: &Message) -> Result<(), String> {
 /// # Errors
 ///
 /// A description of the problem and of what was expected.
-pub fn check_fault(fault: &Fault, start: &Start) -> Result<(), String> {
+pub(crate) fn check_fault(fault: &Fault, start: &Start) -> Result<(), String> {
     if let FaultKind::Split(Partition { sides, majority }) = &fault.kind
         && majority.is_some_and(|side| side >= sides.len())
     {
@@ -87,7 +87,7 @@ pub fn check_fault(fault: &Fault, start: &Start) -> Result<(), String> {
 /// # Errors
 ///
 /// A description of the problem and of what was expected.
-pub fn check_output(output: &Output, start: &Start) -> Result<(), String> {
+pub(crate) fn check_output(output: &Output, start: &Start) -> Result<(), String> {
     match start.replicas.contains(&output.replica) {
         true => Ok(()),
         false => Err(unknown("replica", output.replica)),

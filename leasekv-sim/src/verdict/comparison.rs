@@ -15,7 +15,7 @@ use super::scoring;
 
 /// The overall significance level: the accepted risk of reporting noise as a change. It is divided evenly among all
 /// compared metrics (Bonferroni correction).
-pub const SIGNIFICANCE_LEVEL: f64 = 0.01;
+pub(crate) const SIGNIFICANCE_LEVEL: f64 = 0.01;
 /// A metric's mean must change by at least this fraction to be reported.
 const MIN_EFFECT: f64 = 0.01;
 /// A latency measured in real time must change by at least this fraction to be reported. The threshold is high because
@@ -45,7 +45,7 @@ type MetricFn = fn(&Sample) -> Option<f64>;
 
 /// A change in a metric that is both statistically significant and large enough to report.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Change {
+pub(crate) struct Change {
     /// The config's name.
     pub config: String,
     /// The metric's name, with its unit.
@@ -62,14 +62,14 @@ pub struct Change {
 
 impl Change {
     /// Whether the metric has become worse.
-    pub fn is_worse(&self) -> bool {
+    pub(crate) fn is_worse(&self) -> bool {
         self.means[1] > self.means[0]
     }
 }
 
 /// The result of comparing new runs with earlier ones.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// The significant changes, ordered by config and then by metric.
     pub changes: Vec<Change>,
     /// The number of comparisons that were made. Each compares one metric of one config.
@@ -83,13 +83,14 @@ pub struct Comparison {
     pub too_few_runs: Option<(Vec<String>, usize)>,
 }
 
-/// Compares the runs in `now` with those in `before`, config by config. If `before` has all the seeds of `now`, or vice
-/// versa, runs with the same seed are compared in pairs.
-pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
+#[cfg(test)]
+pub(crate) fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     compare_across_rules(before, now, &[])
 }
 
-/// Like [`compare`]. `judged_differently` names the configs whose runs were not all judged by the same rules.
+/// Compares the runs in `now` with those in `before`, config by config. If `before` has all the seeds of `now`, or vice
+/// versa, runs with the same seed are compared in pairs.
+/// `judged_differently` names the configs whose runs were not all judged by the same rules.
 pub(crate) fn compare_across_rules(before: &[Sweep], now: &[Sweep], judged_differently: &[String]) -> Comparison {
     let mut result = Comparison::default();
     let mut found: Vec<Change> = Vec::new();

@@ -13,7 +13,7 @@ const MAX_SHOWN: usize = 3;
 
 /// Explains in a few lines why the run missed the best possible grade for `metric`. Returns no lines if the run got
 /// that grade, or if the metric is the latency.
-pub fn explain(report: &Report, metric: Metric) -> Vec<String> {
+pub(crate) fn explain(report: &Report, metric: Metric) -> Vec<String> {
     let index = Metric::ALL.iter().position(|it| *it == metric);
     let index = index.expect("the metric is in the list of all metrics");
     let tier = report.verdict.tiers[index];
@@ -77,7 +77,7 @@ pub(crate) fn failures(report: &Report) -> Vec<String> {
 }
 
 /// Describes what happened to an unanswered request, for example that the network lost it.
-pub fn last_seen(attempt: &Unanswered) -> String {
+pub(crate) fn last_seen(attempt: &Unanswered) -> String {
     let at = seconds(attempt.time);
     let why = match (attempt.fate, attempt.to) {
         (Fate::Lost, _) => "the network lost it",

@@ -11,7 +11,7 @@ use crate::record::history::{HistoryEvent, HistoryKind};
 use leasekv::linearizability::{Kind, Operation, Outcome, check};
 
 /// Converts a run's history to the operations that took effect or may have taken effect.
-pub fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
+pub(crate) fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
     let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let mut under_way: FxHashMap<Mid, usize> =
         FxHashMap::with_capacity_and_hasher(history.len() / 2 + 1, FxBuildHasher);

@@ -19,16 +19,16 @@
 //! All of this depends only on the records of a run. This module must not depend on how the replicas were run, nor on
 //! how a verdict is shown.
 
-pub mod causes;
-pub mod comparison;
-pub mod costs;
+pub(crate) mod causes;
+pub(crate) mod comparison;
+pub(crate) mod costs;
 pub(crate) mod draw;
-pub mod history_check;
-pub mod noise;
+pub(crate) mod history_check;
+pub(crate) mod noise;
 pub(crate) mod recovery;
-pub mod report;
-pub mod samples;
-pub mod scoring;
+pub(crate) mod report;
+pub(crate) mod samples;
+pub(crate) mod scoring;
 pub(crate) mod seen;
 pub(crate) mod stored;
-pub mod violation;
+pub(crate) mod violation;

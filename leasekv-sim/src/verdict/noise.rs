@@ -8,7 +8,7 @@ use std::f64::consts::FRAC_1_SQRT_2;
 
 /// The result of a statistical test.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct TestResult {
+pub(crate) struct TestResult {
     /// The p-value: the probability that chance alone produces a difference at least this large.
     pub p: f64,
     /// Whether the new measurements tend to be larger than the old ones.
@@ -17,7 +17,7 @@ pub struct TestResult {
 
 /// Wilcoxon's signed-rank test. Each pair is (old value, new value), from two runs with the same seed. Pairs of equal
 /// values are ignored.
-pub fn signed_rank_test(pairs: &[(f64, f64)]) -> TestResult {
+pub(crate) fn signed_rank_test(pairs: &[(f64, f64)]) -> TestResult {
     let differences = pairs.iter().map(|(before, now)| now - before);
     let differences: Vec<f64> = differences.filter(|it| *it != 0.0).collect();
     let sizes: Vec<f64> = differences.iter().map(|it| it.abs()).collect();
@@ -31,7 +31,7 @@ pub fn signed_rank_test(pairs: &[(f64, f64)]) -> TestResult {
 }
 
 /// The Mann-Whitney U test (Wilcoxon's rank-sum test) for independent values.
-pub fn rank_sum_test(before: &[f64], now: &[f64]) -> TestResult {
+pub(crate) fn rank_sum_test(before: &[f64], now: &[f64]) -> TestResult {
     let all: Vec<f64> = before.iter().chain(now).copied().collect();
     let ranks = ranks(&all);
     let (count, drawn) = (all.len() as f64, now.len() as f64);
@@ -45,7 +45,7 @@ pub fn rank_sum_test(before: &[f64], now: &[f64]) -> TestResult {
 
 /// Returns how many pairs the signed-rank test needs to reach a p-value below `level`, if all pairs change in the same
 /// direction.
-pub fn pairs_needed(level: f64) -> usize {
+pub(crate) fn pairs_needed(level: f64) -> usize {
     let mut rising = Vec::new();
     while rising.len() < 1_000 && signed_rank_test(&rising).p >= level {
         rising.push((0.0, rising.len() as f64 + 1.0));

@@ -107,16 +107,16 @@ impl Report {
 
     /// Whether the simulation ended the run before its time, for example in a storm or a hang. Such a run is judged,
     /// but its figures cover only a part of the test.
-    pub fn ended_early(&self) -> bool {
+    pub(crate) fn ended_early(&self) -> bool {
         !self.warnings.is_empty()
     }
 
-    pub fn violates_linearizability(&self) -> bool {
+    pub(crate) fn violates_linearizability(&self) -> bool {
         self.linearizability.is_linearizable() == Some(false)
     }
 
     /// Whether the run passed and no linearizability violation was found.
-    pub fn passed_without_violation(&self) -> bool {
+    pub(crate) fn passed_without_violation(&self) -> bool {
         self.passed() && !self.violates_linearizability()
     }
 

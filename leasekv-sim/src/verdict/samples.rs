@@ -13,7 +13,7 @@ use crate::record::stats::percentile;
 
 /// The results of one run.
 #[derive(Clone, Debug)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// The seed, with which the run can be repeated.
     pub seed: u64,
     /// The metrics' values, in the order of [`Metric::ALL`].
@@ -51,7 +51,7 @@ pub struct Sample {
 
 /// How a series of runs was executed. The latencies of two series are comparable only if these settings match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RunMode {
+pub(crate) struct RunMode {
     pub is_virtual: bool,
     /// The number of runs executed in parallel. Parallel runs compete for the machine, which can affect latencies.
     pub jobs: usize,
@@ -59,7 +59,7 @@ pub struct RunMode {
 
 /// Many runs of one config.
 #[derive(Clone, Debug)]
-pub struct Sweep {
+pub(crate) struct Sweep {
     /// The config's name.
     pub config: String,
     /// The metrics' thresholds for bonus, full and partial credit, in the order of [`Metric::ALL`].
@@ -72,7 +72,7 @@ pub struct Sweep {
 
 impl Sample {
     /// Extracts a run's results from its report. `broken` is the consensus invariant that the run violated, if any.
-    pub fn of(report: &Report, broken: Option<&Violation>) -> Sample {
+    pub(crate) fn of(report: &Report, broken: Option<&Violation>) -> Sample {
         let counters = &report.counters;
         let latency = |share| percentile(&counters.request_latencies, share);
         let text_of = |kind| report.causes.iter().find(|it| it.kind == kind).map(Diagnosis::text);
@@ -100,7 +100,7 @@ impl Sample {
     }
 
     /// The result of a run in which a replica panicked. `message` is the panic message.
-    pub fn of_panic(seed: u64, message: String) -> Sample {
+    pub(crate) fn of_panic(seed: u64, message: String) -> Sample {
         Sample {
             seed,
             values: [None; 4],
@@ -128,7 +128,7 @@ impl Sample {
 
     /// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients
     /// saw, the violation's own text has only the raw values.
-    pub fn why(&self) -> &str {
+    pub(crate) fn why(&self) -> &str {
         let violation = self.violation.as_deref();
         violation.filter(|text| !is_seen_by_clients(text) || self.main_cause.is_empty()).unwrap_or(&self.main_cause)
     }
@@ -141,12 +141,12 @@ impl Sample {
 
 impl Sweep {
     /// Starts an empty series of runs for `config`.
-    pub fn new(config: &Config, command: String, run_mode: RunMode) -> Sweep {
+    pub(crate) fn new(config: &Config, command: String, run_mode: RunMode) -> Sweep {
         Sweep { config: config.name.clone(), benchmarks: config.benchmarks, command, run_mode, samples: Vec::new() }
     }
 
     /// The number of runs that did not pass, without those whose only error is a draw that no replica can pass.
-    pub fn failed(&self) -> usize {
+    pub(crate) fn failed(&self) -> usize {
         self.samples.iter().filter(|sample| sample.has_failed()).count()
     }
 
@@ -156,12 +156,12 @@ impl Sweep {
     }
 
     /// The number of runs that ended before their time.
-    pub fn incomplete(&self) -> usize {
+    pub(crate) fn incomplete(&self) -> usize {
         self.samples.iter().filter(|sample| sample.incomplete).count()
     }
 
     /// The values of a metric, in ascending order. Runs without a value are left out.
-    pub fn sorted(&self, metric: usize) -> Vec<f64> {
+    pub(crate) fn sorted(&self, metric: usize) -> Vec<f64> {
         debug_assert!(metric < Metric::ALL.len());
         let mut values: Vec<f64> = self.samples.iter().filter_map(|sample| sample.values[metric]).collect();
         values.sort_unstable_by(f64::total_cmp);
@@ -169,7 +169,7 @@ impl Sweep {
     }
 
     /// Counts the runs by their grade for `metric`: bonus, full, partial and no credit, in that order.
-    pub fn tiers(&self, metric: usize) -> [usize; 4] {
+    pub(crate) fn tiers(&self, metric: usize) -> [usize; 4] {
         let mut counts = [0; 4];
         for sample in &self.samples {
             counts[usize::from(sample.tiers[metric].number())] += 1;
@@ -179,14 +179,14 @@ impl Sweep {
 
     /// Returns by how many grade levels the runs missed the best possible grade for `metric`, on average. The levels
     /// are bonus, full, partial and no credit.
-    pub fn lost_tiers(&self, metric: usize) -> f64 {
+    pub(crate) fn lost_tiers(&self, metric: usize) -> f64 {
         let lost = |sample: &Sample| lost_tiers(sample.tiers[metric], sample.reachable[metric]);
         let sum: u64 = self.samples.iter().map(|sample| u64::from(lost(sample))).sum();
         sum as f64 / self.samples.len().max(1) as f64
     }
 
     /// The seeds of the runs with a violation, each with its description.
-    pub fn violations(&self) -> impl Iterator<Item = (u64, &str)> {
+    pub(crate) fn violations(&self) -> impl Iterator<Item = (u64, &str)> {
         self.samples.iter().filter_map(|sample| Some((sample.seed, sample.violation.as_deref()?)))
     }
 }

@@ -87,7 +87,7 @@ pub struct Verdict {
 /// # Panics
 ///
 /// If `tier` is better than `reachable`, which means that `reachable` was miscalculated.
-pub fn lost_tiers(tier: Tier, reachable: Tier) -> u8 {
+pub(crate) fn lost_tiers(tier: Tier, reachable: Tier) -> u8 {
     assert!(tier >= reachable, "{tier:?} is better than the best reachable tier, {reachable:?}");
     tier.number() - reachable.number()
 }
@@ -131,9 +131,8 @@ impl Verdict {
     }
 }
 
-/// Judges a run by the course's rules. No error is excused here: that takes the seed, which
-/// [`Report::of`](super::report::Report::of) has.
-pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
+#[cfg(test)]
+pub(crate) fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
     judge_by_other_rules(config, counters, evidence).with_rule_on_gets(config, counters, None)
 }
 

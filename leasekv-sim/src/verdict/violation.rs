@@ -27,7 +27,7 @@ impl fmt::Display for Violation {
 
 /// Describes what a run violated, if anything. Reports the first of these that applies: a broken consensus invariant
 /// (`broken`), an incorrect message or answer, a history that is not linearizable.
-pub fn violation(report: &Report, broken: Option<&Violation>) -> Option<String> {
+pub(crate) fn violation(report: &Report, broken: Option<&Violation>) -> Option<String> {
     if let Some(broken) = broken {
         return Some(broken.to_string());
     }

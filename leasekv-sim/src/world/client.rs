@@ -28,7 +28,7 @@ const QUOTED_CHARACTERS: usize = 40;
 
 /// A client's request that is ready to be sent, either for the first time or as a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dispatch {
+pub(crate) struct Dispatch {
     /// The index of the receiving replica. `None` if no replica is alive; the request then stays unanswered.
     pub to: Option<usize>,
     pub request: ClientRequest,
@@ -38,7 +38,7 @@ pub struct Dispatch {
 
 /// A client's reaction to an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reaction {
+pub(crate) enum Reaction {
     /// The request is completed.
     Completed(Op),
     /// A get returned a wrong value, or none. Contains an error message and, if known, which put wrote that value.
@@ -53,7 +53,7 @@ pub enum Reaction {
 
 impl Reaction {
     /// Converts the reaction to an `Effect`, a summary for the run's trace.
-    pub fn effect(&self) -> Effect {
+    pub(crate) fn effect(&self) -> Effect {
         match self {
             Reaction::Completed(_) => Effect::Completed,
             Reaction::Wrong(..) => Effect::Wrong,
@@ -66,7 +66,7 @@ impl Reaction {
 
 /// A get that returned a wrong value, and where that value came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WrongGet {
+pub(crate) struct WrongGet {
     /// The get's sequence number among the run's requests.
     pub request: u32,
     /// The source of the wrong value, such as a refused put or a put to another key.
@@ -77,7 +77,7 @@ pub struct WrongGet {
 
 /// The settings for the simulated clients.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Workload {
+pub(crate) struct Workload {
     /// The share of gets among the requests.
     pub mix: f64,
     /// The number of keys that all clients share. If it is 0, each client has keys of its own.
@@ -88,7 +88,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         Workload {
             mix: config.mix,
             shared_keys: config.shared_keys,
@@ -99,7 +99,7 @@ impl Workload {
 
 /// The clients of a run and all of their requests.
 #[derive(Debug)]
-pub struct Clients {
+pub(crate) struct Clients {
     roster: Roster,
     seed: u64,
     workload: Workload,
@@ -162,7 +162,7 @@ pub(super) struct SentAttempt {
 
 /// Counts of the requests that got no answer. Each retry counts as a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unanswered {
+pub(crate) struct Unanswered {
     pub gets: u64,
     pub puts: u64,
     /// The number of unanswered gets and puts that reached a replica just before it was killed.
@@ -221,7 +221,7 @@ enum AttemptState {
 
 impl Clients {
     /// Creates a run's clients. At first, they do not know the leader and have stored nothing.
-    pub fn new(roster: Roster, workload: Workload, seed: u64, keep_history: bool) -> Self {
+    pub(crate) fn new(roster: Roster, workload: Workload, seed: u64, keep_history: bool) -> Self {
         let new_client = || Client { leader: Id::UNKNOWN, keys: Vec::new(), values: HashMap::new() };
         Clients {
             roster,
@@ -238,7 +238,7 @@ impl Clients {
 
     /// Counts the gets that the workload plans for the request numbers `0..requests`. Fewer may actually be sent: a
     /// client with no key to read yet sends a put instead.
-    pub fn planned_gets(&self, requests: u32) -> u32 {
+    pub(crate) fn planned_gets(&self, requests: u32) -> u32 {
         let gets = (0..requests).filter(|&number| self.random_choices(number).wants_get);
         u32::try_from(gets.count()).expect("the count is at most the number of requests")
     }
@@ -248,7 +248,7 @@ impl Clients {
     }
 
     /// Generates the workload's next get or put. `alive[i]` is whether replica `i` is alive.
-    pub fn make_request(&mut self, now: Duration, alive: &[bool], counters: &mut Counters) -> Dispatch {
+    pub(crate) fn make_request(&mut self, now: Duration, alive: &[bool], counters: &mut Counters) -> Dispatch {
         let number = u32::try_from(self.requests.len()).unwrap_or(u32::MAX);
         let RandomChoices { client: chosen, wants_get, wants_new_key, which_key, mut rng } =
             self.random_choices(number);
@@ -285,7 +285,7 @@ impl Clients {
 
     /// Handles a replica's answer to a client. `leader` is the replica that the answer names as the leader. `alive[i]`
     /// is whether replica `i` is alive.
-    pub fn receive(
+    pub(crate) fn receive(
         &mut self,
         answer: &Answer<'_>,
         leader: Id,
@@ -344,7 +344,7 @@ impl Clients {
     }
 
     /// Makes all clients forget the leader.
-    pub fn forget_leader(&mut self) {
+    pub(crate) fn forget_leader(&mut self) {
         for client in &mut self.clients {
             client.leader = Id::UNKNOWN;
         }
@@ -352,14 +352,14 @@ impl Clients {
 
     /// Records that the request with the message ID `mid` reached a replica just before that replica was killed. If the
     /// request stays unanswered, it is counted in `Unanswered::doomed`.
-    pub fn doom(&mut self, mid: Mid) {
+    pub(crate) fn doom(&mut self, mid: Mid) {
         if let Some(attempt) = self.attempts.get_mut(&mid) {
             attempt.doomed = true;
         }
     }
 
     /// Counts the requests and retries that have no answer.
-    pub fn unanswered(&self) -> Unanswered {
+    pub(crate) fn unanswered(&self) -> Unanswered {
         let mut unanswered = Unanswered { gets: 0, puts: 0, doomed: 0 };
         for attempt in self.attempts.values().filter(|a| a.state == AttemptState::Open) {
             match self.requests[attempt.request as usize].op {
@@ -390,33 +390,33 @@ impl Clients {
         attempts.into_iter().filter_map(|(&mid, _)| Some((mid, self.attempt(mid)?))).collect()
     }
 
-    pub fn any_put_acknowledged(&self) -> bool {
+    pub(crate) fn any_put_acknowledged(&self) -> bool {
         self.clients.iter().any(|client| !client.keys.is_empty())
     }
 
     /// The number of gets and puts made so far, not counting retries.
-    pub fn request_count(&self) -> u64 {
+    pub(crate) fn request_count(&self) -> u64 {
         self.requests.len() as u64
     }
 
     /// Returns each request's start time and completion time (`None` if it is unfinished).
-    pub fn request_times(&self) -> Vec<(Duration, Option<Duration>)> {
+    pub(crate) fn request_times(&self) -> Vec<(Duration, Option<Duration>)> {
         let times = |request: &Request| (request.started, request.completed);
         self.requests.iter().map(times).collect()
     }
 
     /// The number of requests sent, including retries.
-    pub fn attempt_count(&self) -> usize {
+    pub(crate) fn attempt_count(&self) -> usize {
         self.attempts.len()
     }
 
     /// How often the request to which the attempt `mid` belongs has been refused.
-    pub fn refusals(&self, mid: Mid) -> u32 {
+    pub(crate) fn refusals(&self, mid: Mid) -> u32 {
         self.attempts.get(&mid).map_or(0, |attempt| self.requests[attempt.request as usize].refusals)
     }
 
     /// Returns the history of the clients' operations, or `None` if `keep_history` was off.
-    pub fn into_history(self) -> Option<Vec<HistoryEvent>> {
+    pub(crate) fn into_history(self) -> Option<Vec<HistoryEvent>> {
         self.history
     }
 

@@ -22,7 +22,7 @@ use crate::protocol::message::{ClientRequest, Envelope};
 
 /// An input to the simulation: a replica has sent something, or its process has ended.
 #[derive(Clone, Debug)]
-pub enum Input<'a, P> {
+pub(crate) enum Input<'a, P> {
     /// The replica with this index has sent a message.
     Message(usize, Envelope<'a, P>),
     /// The replica with this index has sent an invalid message. Contains the reason.
@@ -43,7 +43,7 @@ pub enum Input<'a, P> {
 
 /// An action that the driver must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action<P> {
+pub(crate) enum Action<P> {
     /// Deliver a message to a replica.
     Deliver {
         /// The index of the receiver.

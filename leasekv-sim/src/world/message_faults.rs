@@ -16,7 +16,7 @@ const MAX_DUPLICATE_DELAY: Duration = Duration::from_millis(10);
 
 /// Decides at random which messages are delayed, duplicated or lost.
 #[derive(Clone, Debug)]
-pub struct MessageFaults {
+pub(crate) struct MessageFaults {
     faults: Faults,
     latency: StreamRng,
     reorder: StreamRng,
@@ -26,7 +26,7 @@ pub struct MessageFaults {
 
 /// The additional delays that the configured faults cause for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Delays {
+pub(crate) struct Delays {
     pub delay: Duration,
     /// The delay of the message's duplicate, if the network makes one.
     pub duplicate_delay: Option<Duration>,
@@ -34,7 +34,7 @@ pub struct Delays {
 
 impl MessageFaults {
     /// Creates one random number generator for each kind of fault, all derived from `seed`.
-    pub fn new(faults: Faults, seed: u64) -> Self {
+    pub(crate) fn new(faults: Faults, seed: u64) -> Self {
         MessageFaults {
             faults,
             latency: Stream::Latency.rng(seed),
@@ -46,7 +46,7 @@ impl MessageFaults {
 
     /// Decides how long a message between replicas is delayed, and whether it is duplicated. Call it once for each
     /// message that is to be delivered.
-    pub fn next_delays(&mut self) -> Delays {
+    pub(crate) fn next_delays(&mut self) -> Delays {
         let mut delay = match self.faults.latency {
             Latency::None => Duration::ZERO,
             Latency::Uniform(min, max) => self.latency.random_range(min..=max),
@@ -64,7 +64,7 @@ impl MessageFaults {
     }
 
     /// Whether the next message between a client and a replica is lost.
-    pub fn drops_client_message(&mut self) -> bool {
+    pub(crate) fn drops_client_message(&mut self) -> bool {
         happens(self.faults.client_drops, &mut self.client_drops)
     }
 }

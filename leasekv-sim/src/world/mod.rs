@@ -23,20 +23,20 @@
 //! This module must never use sockets, clocks, threads, files or JSON, nor depend on how replicas agree. A message
 //! between replicas is an opaque payload that is passed on unread.
 
-pub mod client;
+pub(crate) mod client;
 mod failures;
-pub mod interface;
-pub mod message_faults;
-pub mod network;
-pub mod observer;
+pub(crate) mod interface;
+pub(crate) mod message_faults;
+pub(crate) mod network;
+pub(crate) mod observer;
 mod output;
-pub mod put_tracker;
+pub(crate) mod put_tracker;
 pub mod random;
-pub mod replica_states;
-pub mod schedule;
-pub mod simulation;
+pub(crate) mod replica_states;
+pub(crate) mod schedule;
+pub(crate) mod simulation;
 pub(crate) mod storm;
-pub mod turn;
+pub(crate) mod turn;
 
 /// The target of the simulation's log messages. They begin with the run's time, so the logger adds nothing.
 pub(crate) const LOG_TARGET: &str = "leasekv_sim::network";

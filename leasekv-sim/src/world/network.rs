@@ -16,7 +16,7 @@ use leasekv::id::Id;
 
 /// The network between the replicas of a run.
 #[derive(Clone, Debug)]
-pub struct Network {
+pub(crate) struct Network {
     roster: Roster,
     drop_rate: f64,
     rng: StreamRng,
@@ -42,13 +42,13 @@ impl Partition {
 
 impl Network {
     /// Creates a network without partitions that loses messages with the probability `drop_rate`.
-    pub fn new(roster: Roster, drop_rate: f64, seed: u64) -> Self {
+    pub(crate) fn new(roster: Roster, drop_rate: f64, seed: u64) -> Self {
         Network { roster, drop_rate, rng: Stream::Drops.rng(seed), partition: None, cuts: BTreeSet::new() }
     }
 
     /// Splits the replicas at random into a bare majority and a minority. `in_majority` names a replica that must be in
     /// the majority.
-    pub fn split(&mut self, in_majority: Option<usize>, rng: &mut StreamRng) {
+    pub(crate) fn split(&mut self, in_majority: Option<usize>, rng: &mut StreamRng) {
         let replicas = self.roster.replicas();
         let mut order: Vec<usize> = (0..replicas).collect();
         order.shuffle(rng);
@@ -61,14 +61,14 @@ impl Network {
     }
 
     /// Separates one replica from all others.
-    pub fn isolate(&mut self, replica: usize) {
+    pub(crate) fn isolate(&mut self, replica: usize) {
         let others = (0..self.roster.replicas()).filter(|&other| other != replica);
         self.split_into(&[others.collect()]);
     }
 
     /// Partitions the network into `sides`, replacing any earlier partition. The sides must not overlap. Each unlisted
     /// replica is isolated.
-    pub fn split_into(&mut self, sides: &[Vec<usize>]) {
+    pub(crate) fn split_into(&mut self, sides: &[Vec<usize>]) {
         let replicas = self.roster.replicas();
         let side_of = |replica: usize| {
             let named = sides.iter().position(|side| side.contains(&replica));
@@ -79,24 +79,24 @@ impl Network {
     }
 
     /// Blocks all messages from one replica to another. The opposite direction is not affected.
-    pub fn cut(&mut self, from: usize, to: usize) {
+    pub(crate) fn cut(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
     }
 
     /// Ends all partitions and cuts.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.partition = None;
         self.cuts.clear();
     }
 
     /// Whether there is a partition or a cut.
-    pub fn is_split(&self) -> bool {
+    pub(crate) fn is_split(&self) -> bool {
         self.partition.is_some() || !self.cuts.is_empty()
     }
 
     /// Returns the replicas on the majority's side. The list is empty if no side has a majority. Without a partition,
     /// returns `None`.
-    pub fn majority(&self) -> Option<Vec<Id>> {
+    pub(crate) fn majority(&self) -> Option<Vec<Id>> {
         let partition = self.partition.as_ref()?;
         let inside = (0..partition.sides.len()).filter(|&at| partition.has_in_majority(at));
         Some(inside.map(|replica| self.roster.replica(replica)).collect())
@@ -104,7 +104,7 @@ impl Network {
 
     /// Describes the current partition for the run's list of faults. The sides are sorted by their lowest replica
     /// index.
-    pub fn partition(&self) -> FaultKind {
+    pub(crate) fn partition(&self) -> FaultKind {
         let (sides, majority) = self.sides().unwrap_or_default();
         FaultKind::Split(fault::Partition { sides, majority })
     }
@@ -127,7 +127,7 @@ impl Network {
     }
 
     /// Whether `src` is on the majority side of the partition. Always `true` if the network is not partitioned.
-    pub fn is_on_majority_side(&self, src: Id) -> bool {
+    pub(crate) fn is_on_majority_side(&self, src: Id) -> bool {
         match (&self.partition, self.roster.replica_index(src)) {
             (None, _) => true,
             (Some(partition), Some(replica)) => partition.has_in_majority(replica),
@@ -136,7 +136,7 @@ impl Network {
     }
 
     /// Decides whether a message from `src` to replica `to` gets through, is lost at random, or is blocked.
-    pub fn fate(&mut self, src: Id, to: usize) -> Fate {
+    pub(crate) fn fate(&mut self, src: Id, to: usize) -> Fate {
         if self.is_blocked(src, to) {
             return Fate::Cut;
         }

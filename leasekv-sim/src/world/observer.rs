@@ -34,7 +34,7 @@ const MAX_SECONDS: usize = 10_000;
 
 /// Collects the observations of a run.
 #[derive(Debug)]
-pub struct Observer {
+pub(crate) struct Observer {
     roster: Roster,
     observed: Observed,
     /// The requests that clients have sent, by message ID. A request stays here after its `ok`, so that a duplicate
@@ -64,7 +64,7 @@ struct Attempt {
 
 /// The state of the cluster at the moment when a message is sent.
 #[derive(Clone, Copy, Debug)]
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     /// Whether the network is partitioned, or a link is cut.
     pub is_partitioned: bool,
     /// Whether the simulator knows of a leader, and that leader is alive.
@@ -72,7 +72,7 @@ pub struct ClusterState {
 }
 
 impl Observer {
-    pub fn new(roster: Roster) -> Observer {
+    pub(crate) fn new(roster: Roster) -> Observer {
         let replicas = roster.replicas();
         let ids = (0..replicas).map(|at| roster.replica(at));
         Observer {
@@ -89,25 +89,25 @@ impl Observer {
     }
 
     /// Keeps the contents of messages and requests from now on.
-    pub fn keep_exchange(&mut self) {
+    pub(crate) fn keep_exchange(&mut self) {
         self.observed.exchange = Some(Exchange::default());
     }
 
     /// Records the text of a message between replicas.
-    pub fn note_datagram(&mut self, (from, to): (usize, usize), fate: Fate, bytes: &[u8], now: Duration) {
+    pub(crate) fn note_datagram(&mut self, (from, to): (usize, usize), fate: Fate, bytes: &[u8], now: Duration) {
         let ends = (self.roster.replica(from), self.roster.replica(to));
         self.observed.exchange.take_if(|exchange| !exchange.add_datagram(now, ends, fate, bytes));
     }
 
     /// Records the key and the value of a request. Call this before [`Observer::note_request`].
-    pub fn note_contents(&mut self, number: u32, request: &ClientRequest, now: Duration) {
+    pub(crate) fn note_contents(&mut self, number: u32, request: &ClientRequest, now: Duration) {
         if let Some(exchange) = &mut self.observed.exchange {
             exchange.add_request(now, number, request);
         }
     }
 
     /// Records the value that completed a get, and the leader that the answer named.
-    pub fn note_result(&mut self, mid: &str, leader: Id, value: &str) {
+    pub(crate) fn note_result(&mut self, mid: &str, leader: Id, value: &str) {
         if self.observed.exchange.is_some()
             && let Some(attempt) = Mid::parse(mid).and_then(|mid| self.attempts.get(&mid))
         {
@@ -121,7 +121,7 @@ impl Observer {
         }
     }
 
-    pub fn note_fault(&mut self, now: Duration) {
+    pub(crate) fn note_fault(&mut self, now: Duration) {
         self.last_fault = now;
     }
 
@@ -129,23 +129,23 @@ impl Observer {
         self.observed.last_put
     }
 
-    pub fn set_paused(&mut self, replica: usize, paused: bool) {
+    pub(crate) fn set_paused(&mut self, replica: usize, paused: bool) {
         self.paused[replica] = paused;
     }
 
-    pub fn note_hello(&mut self, replica: usize, now: Duration) {
+    pub(crate) fn note_hello(&mut self, replica: usize, now: Duration) {
         self.observed.replicas[replica].hello.get_or_insert(now);
     }
 
     /// Records that a replica sends a message before it has sent its `hello`. `why` describes the message.
-    pub fn note_missing_hello(&mut self, replica: usize, why: String) {
+    pub(crate) fn note_missing_hello(&mut self, replica: usize, why: String) {
         let seen = &mut self.observed.replicas[replica];
         seen.instead_of_hello.get_or_insert(why);
     }
 
     /// Handles a message that a replica addressed to itself. Records it only if it is an answer such as `ok`, because
     /// that was probably meant for a client.
-    pub fn note_self_addressed(&mut self, replica: usize, kind: &str, now: Duration) {
+    pub(crate) fn note_self_addressed(&mut self, replica: usize, kind: &str, now: Duration) {
         if AnswerKind::ALL.iter().any(|it| it.name() == kind) {
             self.observed.misdirected.get_or_insert(Misdirected {
                 time: now,
@@ -156,31 +156,31 @@ impl Observer {
     }
 
     /// Records that `by` sent a message to `replica` before that replica had announced itself with `hello`.
-    pub fn note_contact_before_hello(&mut self, replica: usize, by: Id, now: Duration) {
+    pub(crate) fn note_contact_before_hello(&mut self, replica: usize, by: Id, now: Duration) {
         let first = &mut self.observed.replicas[replica].contacted_before_hello;
         first.get_or_insert((now, by));
     }
 
     /// Records that the simulator killed a replica on purpose, as one of the config's faults.
-    pub fn note_kill(&mut self, replica: usize, now: Duration) {
+    pub(crate) fn note_kill(&mut self, replica: usize, now: Duration) {
         self.observed.replicas[replica].killed.get_or_insert(now);
     }
 
     /// Records that a replica restarts after the simulator killed it on purpose. The replica must send `hello` again.
-    pub fn note_restart(&mut self, replica: usize, now: Duration) {
+    pub(crate) fn note_restart(&mut self, replica: usize, now: Duration) {
         let seen = &mut self.observed.replicas[replica];
         (seen.started, seen.hello, seen.killed) = (now, None, None);
     }
 
     /// Records that a replica had to be killed because it did not exit when asked to.
-    pub fn note_ignored_sigterm(&mut self, replica: usize, now: Duration) {
+    pub(crate) fn note_ignored_sigterm(&mut self, replica: usize, now: Duration) {
         let stubborn = &mut self.observed.replicas[replica].ignored_sigterm;
         stubborn.get_or_insert(now);
     }
 
     /// Records the unplanned death of a replica. `sent_unreadable` is `true` if the simulator killed it for sending an
     /// unreadable datagram, and `false` if it died by itself.
-    pub fn note_death(&mut self, replica: usize, reason: &str, sent_unreadable: bool, now: Duration) {
+    pub(crate) fn note_death(&mut self, replica: usize, reason: &str, sent_unreadable: bool, now: Duration) {
         self.observed.replicas[replica].death.get_or_insert(Death {
             time: now,
             reason: reason.to_owned(),
@@ -198,7 +198,7 @@ impl Observer {
     }
 
     /// Records the last lines of a dead replica's stderr.
-    pub fn note_stderr_tail(&mut self, replica: usize, lines: &[String]) {
+    pub(crate) fn note_stderr_tail(&mut self, replica: usize, lines: &[String]) {
         if let Some(death) = &mut self.observed.replicas[replica].death {
             death.stderr_tail = lines.to_vec();
         }
@@ -206,7 +206,7 @@ impl Observer {
 
     /// Records that replica `from` sends `count` messages of type `kind` to other replicas. `leader` is the replica
     /// that these messages name as the leader.
-    pub fn note_sent(
+    pub(crate) fn note_sent(
         &mut self,
         (from, leader): (usize, Id),
         kind: &str,
@@ -281,12 +281,18 @@ impl Observer {
     }
 
     /// Records that the network lets a message from one replica through to another. It may arrive later.
-    pub fn note_forwarded(&mut self, from: usize, to: usize) {
+    pub(crate) fn note_forwarded(&mut self, from: usize, to: usize) {
         self.puts.note_message(from, to);
     }
 
     /// Records that a client sends or resends a request. `fate` says what became of the message.
-    pub fn note_request(&mut self, (mid, request, op): (Mid, u32, Op), to: Option<usize>, fate: Fate, now: Duration) {
+    pub(crate) fn note_request(
+        &mut self,
+        (mid, request, op): (Mid, u32, Op),
+        to: Option<usize>,
+        fate: Fate,
+        now: Duration,
+    ) {
         self.last_client_activity = Some(now);
         if let Some(to) = to.filter(|_| fate == Fate::UnderWay) {
             self.observed.replicas[to].requests += 1;
@@ -307,7 +313,7 @@ impl Observer {
     }
 
     /// Records that a replica answers with `ok`.
-    pub fn note_ok(&mut self, by: usize, mid: &str, now: Duration) {
+    pub(crate) fn note_ok(&mut self, by: usize, mid: &str, now: Duration) {
         self.note_answer(by, now);
         let id = self.roster.replica(by);
         let Some(attempt) = Mid::parse(mid).and_then(|mid| self.attempts.get_mut(&mid)) else {
@@ -340,7 +346,7 @@ impl Observer {
 
     /// Records that replica `by` answered a get with a wrong value, and gave `named_leader` as its leader. `is_first`
     /// says whether this is the run's first incorrect message or value.
-    pub fn note_wrong_value(
+    pub(crate) fn note_wrong_value(
         &mut self,
         (by, named_leader): (usize, Id),
         wrong: WrongGet,
@@ -365,7 +371,7 @@ impl Observer {
         });
     }
 
-    pub fn note_duplicate(&mut self, by: usize, mid: &str, now: Duration) {
+    pub(crate) fn note_duplicate(&mut self, by: usize, mid: &str, now: Duration) {
         self.note_answer(by, now);
         let known = Mid::parse(mid).and_then(|mid| Some((mid, self.attempts.get(&mid)?)));
         if let Some((mid, attempt)) = known
@@ -384,7 +390,7 @@ impl Observer {
     }
 
     /// Records that a replica answers a client with `redirect` or `fail`. `to` is the target of a redirect.
-    pub fn note_refusal(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
+    pub(crate) fn note_refusal(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
         self.note_answer(by, now);
         let attempt = Mid::parse(mid).and_then(|mid| self.attempts.remove(&mid));
         let Some(attempt) = attempt else {
@@ -432,13 +438,13 @@ impl Observer {
     }
 
     /// Records that a replica is cut off from the majority at the end of the run.
-    pub fn note_cut_off(&mut self, replica: usize) {
+    pub(crate) fn note_cut_off(&mut self, replica: usize) {
         self.observed.replicas[replica].cut_off = true;
     }
 
     /// Returns all observations. `unended` lists the leader kills from which the cluster never recovered, as
     /// `(time, killed leader)`.
-    pub fn into_observed(mut self, unended: Vec<(Duration, Id)>) -> Observed {
+    pub(crate) fn into_observed(mut self, unended: Vec<(Duration, Id)>) -> Observed {
         let open = self.attempts.iter().filter(|(_, it)| it.answered.is_none());
         let mut open: Vec<Unanswered> = open
             .map(|(mid, asked)| Unanswered {

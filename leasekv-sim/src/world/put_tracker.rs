@@ -9,11 +9,11 @@ use std::collections::{HashSet, VecDeque};
 const MAX_TRACKED: usize = 64;
 
 /// A set of replicas, with one bit for each index.
-pub type ReplicaSet = u32;
+pub(crate) type ReplicaSet = u32;
 
 /// The puts that have not been acknowledged to their clients yet.
 #[derive(Debug, Default)]
-pub struct PutTracker {
+pub(crate) struct PutTracker {
     open: VecDeque<Put>,
     /// Every put that was ever tracked. None is tracked twice, because what the replicas know about it would be missing.
     seen: HashSet<u32>,
@@ -29,7 +29,7 @@ struct Put {
 
 impl PutTracker {
     /// Records that the replica `to` has received a put from a client.
-    pub fn note_request(&mut self, request: u32, to: usize, replicas: usize) {
+    pub(crate) fn note_request(&mut self, request: u32, to: usize, replicas: usize) {
         let position = self.open.iter().position(|put| put.request == request);
         if position.is_none() && !self.seen.insert(request) {
             return;
@@ -47,7 +47,7 @@ impl PutTracker {
 
     /// Records a message between two replicas. The simulator cannot interpret the message, so it assumes that the
     /// receiver learns everything that the sender knows.
-    pub fn note_message(&mut self, from: usize, to: usize) {
+    pub(crate) fn note_message(&mut self, from: usize, to: usize) {
         for put in &mut self.open {
             let known = put.known[from];
             if known != 0 {
@@ -58,7 +58,7 @@ impl PutTracker {
 
     /// Stops tracking a put, because replica `by` has answered it with `ok`. Returns the replicas that `by` can know to
     /// have the put, or `None` if the put was not tracked.
-    pub fn acknowledge(&mut self, request: u32, by: usize) -> Option<ReplicaSet> {
+    pub(crate) fn acknowledge(&mut self, request: u32, by: usize) -> Option<ReplicaSet> {
         let position = self.open.iter().position(|put| put.request == request)?;
         let put = self.open.remove(position)?;
         Some(put.known[by])

@@ -85,7 +85,7 @@ pub fn exponential(mean: Duration, rng: &mut StreamRng) -> Duration {
 }
 
 /// Returns random letters and digits.
-pub fn alphanumeric<const LENGTH: usize>(rng: &mut StreamRng) -> [u8; LENGTH] {
+pub(crate) fn alphanumeric<const LENGTH: usize>(rng: &mut StreamRng) -> [u8; LENGTH] {
     const ALPHABET: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
     std::array::from_fn(|_| ALPHABET[rng.random_range(0..ALPHABET.len() as u32) as usize])
 }

@@ -19,7 +19,7 @@ const START_UNIX_TIME: f64 = 1.8e9;
 
 /// An item of the schedule: a request, an event, or the end of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub(crate) enum Due {
     /// The client request with this number, counted from 0.
     Request(u32),
     /// The event with this index in the config's list.
@@ -30,7 +30,7 @@ pub enum Due {
 
 /// The requests and events that are still to come. All times count from the start of the run.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     timing: RequestTiming,
     requests: u32,
     next_request: u32,
@@ -57,7 +57,7 @@ enum RequestTiming {
 }
 
 impl Schedule {
-    pub fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let base = START_UNIX_TIME + config.start_wait.as_secs_f64();
         let timing = match config.punctual {
             true => RequestTiming::Punctual { start_wait: config.start_wait, lifetime: config.lifetime },
@@ -84,7 +84,7 @@ impl Schedule {
     }
 
     /// Returns the next scheduled item and its time. In a tie, requests and events come before the end of the run.
-    pub fn peek(&self) -> (Duration, Due) {
+    pub(crate) fn peek(&self) -> (Duration, Due) {
         self.next
     }
 
@@ -115,7 +115,7 @@ impl Schedule {
     }
 
     /// Removes and returns the next item, if it is due. Once the run is over, every call returns `Due::End`.
-    pub fn take_due(&mut self, now: Duration) -> Option<Due> {
+    pub(crate) fn take_due(&mut self, now: Duration) -> Option<Due> {
         let (time, due) = self.next;
         if time > now {
             return None;

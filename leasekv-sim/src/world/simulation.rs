@@ -45,7 +45,7 @@ const RETRIES_AFTER_FAILURE: usize = 5_000;
 const RETRIES_IN_STALL: usize = if cfg!(test) { 500 } else { 5_000 };
 const STALL: Duration = Duration::from_secs(10);
 /// No storm is slowed down before a run has this many retries.
-pub const STORM_RETRIES: usize = if cfg!(test) { 200 } else { 20_000 };
+pub(crate) const STORM_RETRIES: usize = if cfg!(test) { 200 } else { 20_000 };
 
 /// What is needed to tell that a storm of retries is hopeless.
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,7 +65,7 @@ struct StormWatch {
 /// [`fire`](Simulation::fire) to trigger the client requests and faults that are due. Both methods queue actions, which
 /// the loop fetches with [`next_action`](Simulation::next_action).
 #[derive(Debug)]
-pub struct Simulation<P> {
+pub(crate) struct Simulation<P> {
     config: Arc<Config>,
     seed: u64,
     roster: Roster,
@@ -91,7 +91,7 @@ pub struct Simulation<P> {
 
 impl<P: Clone> Simulation<P> {
     /// Sets up a new run. If `keep_history` is set, the clients' requests and answers are recorded.
-    pub fn new(config: Arc<Config>, seed: u64, keep_history: bool) -> Self {
+    pub(crate) fn new(config: Arc<Config>, seed: u64, keep_history: bool) -> Self {
         let roster = config.roster();
         let clients = Clients::new(roster, Workload::of(&config), seed, keep_history);
         let gets = clients.planned_gets(config.requests);
@@ -122,7 +122,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Keeps the payloads, which are JSON, so that a failure can be explained from them.
-    pub fn keep_payloads(&mut self)
+    pub(crate) fn keep_payloads(&mut self)
     where
         P: AsRef<[u8]>,
     {
@@ -131,13 +131,13 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Records all messages from now on, for [`Simulation::take_journal`].
-    pub fn enable_journal(&mut self) {
+    pub(crate) fn enable_journal(&mut self) {
         self.output.journal = Some(Journal::default());
     }
 
     /// Makes the run end early if clients retry without end and the run can no longer be expected to pass. In virtual
     /// time, each retry of an external replica costs real time.
-    pub fn end_hopeless_storms(&mut self) {
+    pub(crate) fn end_hopeless_storms(&mut self) {
         self.storm_watch = Some(StormWatch::default());
     }
 
@@ -157,7 +157,7 @@ impl<P: Clone> Simulation<P> {
 
     /// Fails and ends the run, because a replica has been stuck from `since` on. `how` continues the words "0000
     /// hangs".
-    pub fn end_for_hang(&mut self, now: Duration, replica: usize, since: Duration, how: &str) {
+    pub(crate) fn end_for_hang(&mut self, now: Duration, replica: usize, since: Duration, how: &str) {
         self.output.now = self.output.now.max(now);
         let id = self.roster.replica(replica);
         self.hang = Some(Hang { replica: id, time: since, text: format!("{id} hangs{}", printable(how)) });
@@ -166,18 +166,18 @@ impl<P: Clone> Simulation<P> {
 
     /// Gives access to the recorded messages, so that the caller can add details such as arrival times. `None` if
     /// recording is off.
-    pub fn journal(&mut self) -> Option<&mut Journal<P>> {
+    pub(crate) fn journal(&mut self) -> Option<&mut Journal<P>> {
         self.output.journal.as_mut()
     }
 
     /// Stops recording messages, and returns the recording. `None` if recording was off.
-    pub fn take_journal(&mut self) -> Option<Journal<P>> {
+    pub(crate) fn take_journal(&mut self) -> Option<Journal<P>> {
         self.output.journal.take()
     }
 
     /// Processes one input. `now` is the time since the start of the run; it is clamped so that time never goes
     /// backwards. Once the run is over, all inputs except replica deaths are ignored.
-    pub fn step(&mut self, now: Duration, input: Input<'_, P>) {
+    pub(crate) fn step(&mut self, now: Duration, input: Input<'_, P>) {
         self.output.now = self.output.now.max(now);
         match input {
             Input::Died(replica, how) => self.note_exit(replica, &how, None),
@@ -237,7 +237,7 @@ impl<P: Clone> Simulation<P> {
     ///
     /// Call this in a loop after handling the replicas' messages, and at [`Simulation::next_deadline`]. Extra calls are
     /// harmless.
-    pub fn fire(&mut self, now: Duration) -> bool {
+    pub(crate) fn fire(&mut self, now: Duration) -> bool {
         self.output.now = self.output.now.max(now);
         if self.finished {
             return false;
@@ -280,18 +280,18 @@ impl<P: Clone> Simulation<P> {
 
     /// Returns the next action that the caller must carry out. For a message delivery, `MessageNumber` is the message's
     /// sequence number. After `step` or `fire`, call this until it returns `None`.
-    pub fn next_action(&mut self) -> Option<(Action<P>, MessageNumber)> {
+    pub(crate) fn next_action(&mut self) -> Option<(Action<P>, MessageNumber)> {
         self.output.next_action()
     }
 
     /// Whether another request, an event or the end of the run is due at `now`.
-    pub fn has_more_due(&self, now: Duration) -> bool {
+    pub(crate) fn has_more_due(&self, now: Duration) -> bool {
         !self.finished && self.schedule.peek().0 <= now
     }
 
     /// When to call [`Simulation::fire`] next, unless a datagram arrives first. The deadline is relative to the start
     /// of the run, and may have passed already.
-    pub fn next_deadline(&self) -> Duration {
+    pub(crate) fn next_deadline(&self) -> Duration {
         let fires = match self.config.punctual {
             true => self.schedule.peek().0,
             false => self.turn.wait_deadline(),
@@ -299,7 +299,7 @@ impl<P: Clone> Simulation<P> {
         fires.min(self.states.next_resumption()).min(self.states.next_restart())
     }
 
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.finished
     }
 
@@ -309,7 +309,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// The time since the start of the run, as last passed to `step` or `fire`.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.output.now
     }
 
@@ -321,7 +321,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// A summary of the run so far, for the progress bar.
-    pub fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         Status {
             config: self.config.name.clone(),
             elapsed: self.output.now,
@@ -335,7 +335,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Ends the run and returns its results, such as the counters and the timeline.
-    pub fn finish(mut self) -> RunData {
+    pub(crate) fn finish(mut self) -> RunData {
         self.end_turn();
         for replica in 0..self.config.replicas {
             if !self.network.is_on_majority_side(self.roster.replica(replica)) {

@@ -14,11 +14,11 @@ use std::time::Duration;
 use crate::protocol::message::Mid;
 
 /// The longest time that an iteration of the main loop waits for a datagram.
-pub const LONGEST_WAIT: Duration = Duration::from_millis(100);
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_millis(100);
 
 /// The state of the current iteration of the simulator's main loop.
 #[derive(Clone, Debug, Default)]
-pub struct Turn {
+pub(crate) struct Turn {
     /// Whether a datagram has arrived in this loop iteration.
     has_input: bool,
     /// The time at which the previous loop iteration ended.
@@ -30,7 +30,7 @@ pub struct Turn {
 
 /// How many client requests and planned events (such as kills) one iteration of the main loop has triggered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fired {
+pub(crate) struct Fired {
     pub requests: u32,
     /// The number of client requests plus the number of planned events.
     pub all: u32,
@@ -38,18 +38,18 @@ pub struct Fired {
 
 impl Turn {
     /// Records that a datagram has arrived in this loop iteration.
-    pub fn note_input(&mut self) {
+    pub(crate) fn note_input(&mut self) {
         self.has_input = true;
     }
 
     /// Whether the simulator may now send client requests and trigger planned events. Like the course's simulator, it
     /// first waits in each loop iteration until a datagram arrives or the wait times out.
-    pub fn may_fire(&self, now: Duration) -> bool {
+    pub(crate) fn may_fire(&self, now: Duration) -> bool {
         self.has_input || now >= self.wait_deadline()
     }
 
     /// Returns the time at which the main loop stops waiting for a datagram, or zero if a datagram has already arrived.
-    pub fn wait_deadline(&self) -> Duration {
+    pub(crate) fn wait_deadline(&self) -> Duration {
         match self.has_input {
             true => Duration::ZERO,
             false => self.previous_end + LONGEST_WAIT,
@@ -57,29 +57,29 @@ impl Turn {
     }
 
     /// Counts a new client request in this iteration of the main loop.
-    pub fn count_request(&mut self) {
+    pub(crate) fn count_request(&mut self) {
         self.fired.requests += 1;
         self.fired.all += 1;
     }
 
     /// Counts a planned event, such as a kill, in this iteration of the main loop.
-    pub fn count_event(&mut self) {
+    pub(crate) fn count_event(&mut self) {
         self.fired.all += 1;
     }
 
     /// Records that a client request was sent to `replica`. `attempt` is the request's message ID.
-    pub fn note_request_sent(&mut self, replica: usize, attempt: Mid) {
+    pub(crate) fn note_request_sent(&mut self, replica: usize, attempt: Mid) {
         self.sent_requests.push((replica, attempt));
     }
 
     /// Returns the message IDs of the client requests that were sent to `replica` in this loop iteration.
-    pub fn requests_sent_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
+    pub(crate) fn requests_sent_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
         let of = self.sent_requests.iter().filter(move |(to, _)| *to == replica);
         of.map(|&(_, attempt)| attempt)
     }
 
     /// Ends this iteration of the main loop. Returns how many client requests and planned events it triggered.
-    pub fn end(&mut self, now: Duration) -> Fired {
+    pub(crate) fn end(&mut self, now: Duration) -> Fired {
         self.has_input = false;
         self.previous_end = now;
         self.sent_requests.clear();

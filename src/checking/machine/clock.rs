@@ -38,7 +38,7 @@ pub struct TimeOfDay {
 
 impl TimeOfDay {
     /// The true time of day when a run begins, in milliseconds since 1970.
-    pub const START_MS: u64 = 1_800_000_000_000;
+    pub(crate) const START_MS: u64 = 1_800_000_000_000;
 
     /// Reads the clock, in milliseconds since 1970. `now` is the simulated time since the start of the run.
     pub fn read(&self, now: Duration) -> u64 {

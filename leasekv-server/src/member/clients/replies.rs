@@ -14,7 +14,7 @@ use crate::buffer;
 use crate::redis::{Error, Protocol, Reply};
 
 /// A reply of up to this many bytes is normally still sent when the memory limit for buffered replies is exceeded.
-pub const SHORT_REPLY_BYTES: usize = 16 << 10;
+pub(crate) const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
 const OWN_BUFFER_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
 /// The capacity that the buffers keep after a burst of replies or invalidations. The rest is freed.

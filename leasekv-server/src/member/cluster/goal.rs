@@ -21,7 +21,7 @@ pub(crate) const HANDING_OVER: &str = "the leader hands over to another member";
 
 /// A requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Goal {
+pub(crate) enum Goal {
     /// Add a new server as a learner.
     Join {
         /// The member ID that the new server wants; `None` if any unused ID will do.
@@ -44,7 +44,7 @@ pub enum Goal {
 
 /// A member's condition from the leader's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
+pub(crate) enum Health {
     /// The member's log is up to date, or nearly so.
     Current,
     /// The member responds, but its log lags behind the leader's.
@@ -55,7 +55,7 @@ pub enum Health {
 
 /// The reason why a requested membership change is not complete, as a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GoalError {
+pub(crate) enum GoalError {
     /// The request should be retried shortly.
     Waiting(String),
     /// The goal is impossible or unsafe.

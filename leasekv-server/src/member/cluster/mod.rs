@@ -10,7 +10,7 @@
 
 mod commit_latency;
 mod configuring;
-pub mod goal;
+pub(crate) mod goal;
 mod handover;
 mod lost_leader;
 

@@ -18,7 +18,7 @@
 //! | `reads` | decides when a read may run, and when reads are frequent enough to renew the lease |
 
 mod backlog;
-pub mod batch;
+pub(crate) mod batch;
 mod core;
 pub(super) mod divergence;
 mod format;
@@ -41,4 +41,4 @@ pub(super) use pacing::Pacing;
 pub(super) use progress::{MAX_TURN_GAP, Progress};
 pub(super) use reads::{Reads, is_confirmed};
 pub(super) use store::{ApplyHooks, Words, run_each};
-pub use store::{Checkpoint, run_without_replies};
+pub(crate) use store::{Checkpoint, run_without_replies};

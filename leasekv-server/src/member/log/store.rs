@@ -33,7 +33,7 @@ const SMALL_KEYSPACE_BYTES: Budget = Budget { usual: 128 << 10, least: 1 << 10 }
 /// A copy of a member's keys as of one log entry. That entry asks all members to keep such a copy, so that `member
 /// verify` can compare the copies.
 #[derive(Debug)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The number that was passed to [`Member::request_checkpoint`](crate::member::Member::request_checkpoint).
     pub id: u64,
     pub index: Index,
@@ -202,7 +202,7 @@ impl Store {
 /// The parts of an outcome are collected, and all run when the last part is applied. A leader appends nothing between
 /// the parts of an outcome. So if any other batch comes before the last part, that batch is from a later leader, and
 /// the collected parts are discarded.
-pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
+pub(crate) fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     run_batch(keyspace, batch, &mut ());
 }
 

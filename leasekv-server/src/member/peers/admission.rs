@@ -32,14 +32,14 @@ impl Peers {
     /// handshake has an address. A server sends its address only if its log has a cluster configuration, as the log of
     /// a joined member does. Whether the sender belongs to this cluster is checked later, by `receive_handshake`. Once
     /// `2 * MAX_MEMBERS` peers are known, no more such senders are admitted.
-    pub fn may_be_member(&self, from: Id, handshake: &Handshake) -> bool {
+    pub(crate) fn may_be_member(&self, from: Id, handshake: &Handshake) -> bool {
         let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
         self.knows(from) || self.removed.contains(&from) || is_other && has_room && handshake.address.is_some()
     }
 
     /// Accepts or rejects a peer's handshake, and returns the answer to send.
-    pub fn receive_handshake(&mut self, from: Id, handshake: &Handshake) -> HandshakeResponse {
+    pub(crate) fn receive_handshake(&mut self, from: Id, handshake: &Handshake) -> HandshakeResponse {
         let refusal = self.refusal_reason(from, handshake);
         let is_stale_handshake = self.is_stale_handshake(from, handshake);
         match (refusal, self.peers.get_mut(&from)) {
@@ -117,7 +117,7 @@ impl Peers {
     }
 
     /// Whether this handshake would be accepted in place of another process of `from` that is still connected.
-    pub fn would_displace(&self, from: Id, handshake: &Handshake) -> bool {
+    pub(crate) fn would_displace(&self, from: Id, handshake: &Handshake) -> bool {
         let connected = self.peers.get(&from).filter(|peer| peer.is_connected && peer.process.start.is_some());
         connected.is_some_and(|peer| handshake.history.stamp().is_some_and(|stamp| !peer.process.has_sent(&stamp)))
             && self.refusal_reason(from, handshake).is_none()
@@ -156,7 +156,7 @@ impl Peers {
     }
 
     /// Records that no accepted connection from a peer is left.
-    pub fn note_disconnected(&mut self, from: Id) {
+    pub(crate) fn note_disconnected(&mut self, from: Id) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.is_connected = false;
         }

@@ -20,7 +20,7 @@ use leasekv::id::Id;
 
 impl Peers {
     /// Returns the handshake message that this member sends on a new connection.
-    pub fn handshake(&self) -> Handshake {
+    pub(crate) fn handshake(&self) -> Handshake {
         Handshake {
             version: self.offered_version,
             history: self.history.clone(),
@@ -36,7 +36,7 @@ impl Peers {
     /// # Errors
     ///
     /// The reason, if the peer has rejected this member or is a stranger.
-    pub fn receive_response(&mut self, from: Id, answer: &HandshakeResponse) -> Result<(), String> {
+    pub(crate) fn receive_response(&mut self, from: Id, answer: &HandshakeResponse) -> Result<(), String> {
         let (refusal, relation) = (answer.refusal, self.relation(from, &answer.lineage));
         // A joining member receives its first log entries before the entry with the cluster's ID. During that time, a
         // peer that does not know about the new member yet rejects it as a stranger. A retry will succeed.
@@ -73,18 +73,18 @@ impl Peers {
 
     /// Whether the peer's latest rejection is temporary, so that the caller must reconnect after the usual backoff.
     /// Returns `true` only once for each such rejection.
-    pub fn take_temporary_refusal(&mut self, from: Id) -> bool {
+    pub(crate) fn take_temporary_refusal(&mut self, from: Id) -> bool {
         std::mem::take(&mut self.peer(from).answer.is_refusal_temporary)
     }
 
     /// If a peer has rejected this member's handshake, returns that peer and its reason.
-    pub fn refused(&self) -> Option<Problem> {
+    pub(crate) fn refused(&self) -> Option<Problem> {
         let mut peers = self.peers.iter();
         peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.answer.refusal?)))
     }
 
     /// Whether this member was removed from the cluster. If so, the process must exit.
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.removed.contains(&self.members.own_id())
             || self.peers.values().any(|peer| peer.answer.refusal == Some(Refusal::Removed))
     }

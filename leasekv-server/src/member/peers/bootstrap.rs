@@ -13,7 +13,7 @@ impl Peers {
     ///
     /// So every reachable peer must have reported an empty log. Unreachable peers are assumed to be empty, unless this
     /// member has ever seen a peer with data, or [`await_all`](Self::await_all) was called.
-    pub fn may_bootstrap(&self, now: Time) -> bool {
+    pub(crate) fn may_bootstrap(&self, now: Time) -> bool {
         self.peer_with_possible_data(now).is_none()
     }
 
@@ -33,7 +33,7 @@ impl Peers {
 
     /// Forbids bootstrapping a cluster until every peer has reported an empty log. A server always calls this. The
     /// simulation does not, so that it also covers the clusters that earlier releases bootstrapped with a majority.
-    pub fn await_all(&mut self) {
+    pub(crate) fn await_all(&mut self) {
         self.awaits_all = true;
     }
 

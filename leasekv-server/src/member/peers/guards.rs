@@ -22,7 +22,7 @@ impl Peers {
     ///
     /// At startup, it must first wait a limited time for its peers to answer its handshakes. It must also stay out of
     /// Raft while a peer rejects it for having lost data or having been removed, and once its log has diverged.
-    pub fn takes_part(&self, now: Time) -> bool {
+    pub(crate) fn takes_part(&self, now: Time) -> bool {
         let is_awaited = |peer: &Peer| {
             !peer.link.has_accepted && matches!(peer.link.state, LinkState::Connecting | LinkState::Unaccepted)
         };
@@ -82,7 +82,7 @@ impl Peers {
     }
 
     /// Returns the problem, if any, that keeps this member from taking part in Raft or from bootstrapping a cluster.
-    pub fn problem(&self, now: Time) -> Option<Problem> {
+    pub(crate) fn problem(&self, now: Time) -> Option<Problem> {
         if let Some(refused) = self.refused() {
             return Some(refused);
         }
@@ -103,7 +103,7 @@ impl Peers {
     }
 
     /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
-    pub fn refused_peer_without_majority(&self) -> Option<Id> {
+    pub(crate) fn refused_peer_without_majority(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused =
             peers.find(|(_, peer)| peer.active_rejection().is_some_and(|refusal| refusal != Refusal::Stranger));

@@ -11,7 +11,7 @@ use super::lineage::Lineage;
 
 /// The first message on a connection, sent by the member that has opened it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handshake {
+pub(crate) struct Handshake {
     /// The latest version of the log format that the sender can read. It can also read all earlier versions.
     pub version: u32,
     /// The history of the sender's data directory, with one record per run of the server. The receiver uses it to
@@ -28,7 +28,7 @@ pub struct Handshake {
 
 /// A member's current term and last log index. This is not the ID of the last entry, whose term may be lower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogEnd {
+pub(crate) struct LogEnd {
     /// The latest term that the member has seen: Raft's `currentTerm`.
     pub term: u64,
     /// The index of the last entry.
@@ -37,7 +37,7 @@ pub struct LogEnd {
 
 /// Properties of a member that can change while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub(crate) struct Status {
     /// Whether the member has any log entries or a snapshot.
     pub has_log: bool,
     /// Whether the member's disk has too little free space.
@@ -46,7 +46,7 @@ pub struct Status {
 
 /// The receiver's response to a `Handshake`: it accepts or refuses the member that has opened the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HandshakeResponse {
+pub(crate) struct HandshakeResponse {
     /// The reason why the connecting member is refused; `None` if it is accepted.
     pub refusal: Option<Refusal>,
     /// Shows the connecting member whether the responder belongs to its cluster.
@@ -55,7 +55,7 @@ pub struct HandshakeResponse {
 
 /// A reason to refuse a member of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// The member's data directory is an outdated copy, such as a restored backup.
     OldCopy,
     /// The member's directory is empty, although the member has had data before.
@@ -68,7 +68,7 @@ pub enum Refusal {
 
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StatusUpdate {
+pub(crate) struct StatusUpdate {
     /// The version of the sender's data directory, which advances with restarts and writes. It is not a time. Peers
     /// remember it, so they notice if the sender is later restored from an old backup. `None` while the sender does not
     /// take part in Raft.

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of startups recorded in a data directory. Beyond that, the oldest record is dropped.
 /// A start that fails on its options or certificates adds no record.
-pub const MAX_STARTS: usize = 200;
+pub(crate) const MAX_STARTS: usize = 200;
 
 /// The record of one run of the member's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ struct Start {
 
 /// A version stamp for a data directory. It changes when the member restarts, and as the member writes to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VersionStamp {
+pub(crate) struct VersionStamp {
     /// The number of times that the member has been started, including this time.
     start: u64,
     /// The random ID that was chosen when the process started.
@@ -46,7 +46,7 @@ pub struct VersionStamp {
 
 impl VersionStamp {
     /// Whether `self` and `other` were recorded by the same process, with no restart in between.
-    pub fn is_of_same_start(&self, other: &VersionStamp) -> bool {
+    pub(crate) fn is_of_same_start(&self, other: &VersionStamp) -> bool {
         (self.start, self.mark) == (other.start, other.mark)
     }
 }
@@ -54,7 +54,7 @@ impl VersionStamp {
 /// A list of the member's startups, stored in its data directory. Peers use the list to detect that the directory was
 /// replaced by an older copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct History {
+pub(crate) struct History {
     /// The number of early startups that are no longer listed in `starts`.
     forgotten: u64,
     starts: Vec<Start>,
@@ -62,7 +62,7 @@ pub struct History {
 
 impl History {
     /// Records that the member's process has started. `mark` is a random ID for this run.
-    pub fn record_start(&mut self, mark: u32) {
+    pub(crate) fn record_start(&mut self, mark: u32) {
         if self.starts.len() == MAX_STARTS {
             self.starts.remove(0);
             self.forgotten += 1;
@@ -71,7 +71,7 @@ impl History {
     }
 
     /// Sets the counter in the latest startup's record, which shows how far the directory has advanced since then.
-    pub fn set_count(&mut self, count: u64) {
+    pub(crate) fn set_count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {
             last.count = count;
         }
@@ -79,13 +79,13 @@ impl History {
 
     /// The directory's *origin*: the random ID of its first startup, which all copies of the directory share. `None` if
     /// that is no longer listed.
-    pub fn origin(&self) -> Option<u32> {
+    pub(crate) fn origin(&self) -> Option<u32> {
         let first = self.starts.first().filter(|_| self.forgotten == 0);
         first.map(|start| start.mark)
     }
 
     /// The data directory's current version stamp; `None` if no startup has been recorded.
-    pub fn stamp(&self) -> Option<VersionStamp> {
+    pub(crate) fn stamp(&self) -> Option<VersionStamp> {
         let last = self.starts.last()?;
         Some(VersionStamp {
             start: self.forgotten.saturating_add(self.starts.len() as u64),
@@ -96,7 +96,7 @@ impl History {
 
     /// Whether `stamp` is the current version of this data directory or one of its past versions. Also returns `true`
     /// if `stamp` is too old to check.
-    pub fn includes(&self, stamp: &VersionStamp) -> bool {
+    pub(crate) fn includes(&self, stamp: &VersionStamp) -> bool {
         if stamp.start <= self.forgotten {
             return true;
         }

@@ -16,7 +16,7 @@ use leasekv::id::Id;
 /// A member's *lineage*: what it knows about the cluster that its directory belongs to. Members exchange it in their
 /// handshakes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
+pub(crate) struct Lineage {
     /// The cluster's logged ID, if the member knows that it is committed.
     pub committed_id: Option<u64>,
     /// The cluster ID in the member's log, which may not be committed.

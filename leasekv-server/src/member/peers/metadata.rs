@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 /// Metadata for the member's data directory: a map from storage key to encoded value. Saving a value overwrites the old
 /// value of its key.
-pub type Metadata = BTreeMap<u8, Vec<u8>>;
+pub(crate) type Metadata = BTreeMap<u8, Vec<u8>>;
 
 /// The storage key for the list of this member's startups, and for whether the cluster has been bootstrapped.
 pub(super) const HISTORY: u8 = 3;
@@ -23,7 +23,7 @@ pub(super) const STAMPS: u8 = 5;
 /// The storage key for the cluster's committed ID and the origins of the peers' directories. It is saved with the stamps.
 pub(super) const LINEAGE: u8 = 6;
 /// The storage key for the IDs of the cluster's initial members, which the caller writes.
-pub const INITIAL_MEMBERS: u8 = 7;
+pub(crate) const INITIAL_MEMBERS: u8 = 7;
 /// The storage key for the clusters that this member has left by `member recover`.
 pub(super) const FORMER_CLUSTERS: u8 = 8;
 

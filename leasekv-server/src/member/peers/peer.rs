@@ -64,7 +64,7 @@ pub(super) struct Link {
 
 /// The state of the connection to another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LinkState {
+pub(crate) enum LinkState {
     /// A connection attempt is in progress.
     #[default]
     Connecting,

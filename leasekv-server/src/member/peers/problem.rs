@@ -6,14 +6,14 @@ use super::handshake::Refusal;
 use leasekv::id::Id;
 
 /// The instructions for rejoining a server as a new member, without risking the only good copy of the data.
-pub const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`. With --members, a start without the directory is enough";
+pub(crate) const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`. With --members, a start without the directory is enough";
 
 /// The part of the message of [`Problem::Stranger`] that 0.11.0's `status` matches, so it must not change.
 const OF_ANOTHER_CLUSTER: &str = "belongs to another cluster";
 
 /// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Problem {
+pub(crate) enum Problem {
     /// The given peer has rejected this member's handshake, for the given reason.
     Refused(Id, Refusal),
     /// This member's data directory is empty, but the given peer's is not.
@@ -62,7 +62,7 @@ impl fmt::Display for Problem {
 }
 
 /// Returns a log message that explains why this member rejects the member `from`.
-pub fn refusal_message(from: Id, refusal: Refusal) -> String {
+pub(crate) fn refusal_message(from: Id, refusal: Refusal) -> String {
     match refusal {
         Refusal::OldCopy => {
             format!("member {from} runs with an older copy of its directory; see its log for the remedy")

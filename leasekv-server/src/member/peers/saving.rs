@@ -14,7 +14,7 @@ impl Peers {
     ///
     /// The caller must save the result of [`take_metadata_to_save`](Self::take_metadata_to_save) to disk before
     /// contacting any peer.
-    pub fn record_start(&mut self, mark: u32) {
+    pub(crate) fn record_start(&mut self, mark: u32) {
         self.history.record_start(mark);
         self.save_schedule.has_new_history = true;
         self.save_schedule.has_written = true;
@@ -22,7 +22,7 @@ impl Peers {
 
     /// Records that Raft state is about to be written to disk. Writes are tracked so that peers can recognize an
     /// outdated copy of the data directory.
-    pub fn note_write(&mut self) {
+    pub(crate) fn note_write(&mut self) {
         self.save_schedule.has_written |= !self.peers.is_empty();
     }
 
@@ -34,7 +34,7 @@ impl Peers {
 
     /// Returns the metadata that the caller must now save to disk. The result is empty while the previous save is in
     /// progress; see [`note_durable`](Self::note_durable).
-    pub fn take_metadata_to_save(&mut self, now: Time) -> Metadata {
+    pub(crate) fn take_metadata_to_save(&mut self, now: Time) -> Metadata {
         let mut metadata = Metadata::new();
         let Some(due) = self.save_schedule.due(now) else {
             return metadata;
@@ -57,14 +57,14 @@ impl Peers {
 
     /// Records that the last result of [`take_metadata_to_save`](Self::take_metadata_to_save) has reached the disk, and
     /// so may be reported to peers.
-    pub fn note_durable(&mut self, now: Time) {
+    pub(crate) fn note_durable(&mut self, now: Time) {
         self.started_at.get_or_insert(now);
         self.history.set_count(self.save_schedule.note_durable(now));
     }
 
     /// The next time at which the caller must wake up, either to save metadata or to stop waiting for handshake
     /// answers.
-    pub fn deadline(&self, now: Time) -> Option<Time> {
+    pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
         let timeout_at = self.started_at.map(|started| started + STARTUP_WAIT);
         let timeout_at = timeout_at.filter(|end| *end > now);
         self.save_schedule.deadline().into_iter().chain(timeout_at).min()

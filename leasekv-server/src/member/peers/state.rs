@@ -30,7 +30,7 @@ pub(super) const STARTUP_WAIT: Duration = Duration::from_secs(1);
 
 /// This member's view of its peers: their addresses, versions, connection states and so on.
 #[derive(Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     /// The highest log format version that this member offers to use. The operator can lower it with `--hold-version`.
     pub(super) offered_version: u32,
     /// The startups recorded in this member's data directory. If a peer remembers a startup that is missing here, the
@@ -88,7 +88,7 @@ impl Peers {
     /// # Errors
     ///
     /// If a stored value cannot be decoded.
-    pub fn start(
+    pub(crate) fn start(
         members: &Members,
         address: String,
         version: u32,
@@ -162,12 +162,12 @@ impl Peers {
     }
 
     /// Records this member's last log index and current term.
-    pub fn set_log(&mut self, log: LogEnd) {
+    pub(crate) fn set_log(&mut self, log: LogEnd) {
         self.log = log;
     }
 
     /// Records how far the follower `by` has acknowledged this leader's log, and in which term.
-    pub fn note_acknowledged(&mut self, by: Id, log: LogEnd) {
+    pub(crate) fn note_acknowledged(&mut self, by: Id, log: LogEnd) {
         self.peer(by).directory.acknowledged = log;
     }
 
@@ -201,12 +201,12 @@ impl Peers {
     }
 
     /// The IDs of all peers, in ascending order. This member needs a connection to each.
-    pub fn ids(&self) -> impl Iterator<Item = Id> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = Id> {
         self.peers.keys().copied()
     }
 
     /// Whether `id` is a current peer. If not, the caller must close and ignore any connections to `id`.
-    pub fn knows(&self, id: Id) -> bool {
+    pub(crate) fn knows(&self, id: Id) -> bool {
         self.peers.contains_key(&id)
     }
 
@@ -216,7 +216,7 @@ impl Peers {
         self.peers.get(&peer).is_some_and(|peer| peer.directory.stamp.is_some())
     }
 
-    pub fn own_address(&self) -> &str {
+    pub(crate) fn own_address(&self) -> &str {
         &self.address
     }
 

@@ -26,7 +26,7 @@ const STORING_INTERVAL: Duration = Duration::from_secs(1);
 impl Peers {
     /// Returns a status update to send to all peers, if this member's status has changed or a connection has opened
     /// since the last call.
-    pub fn take_status_update(&mut self, now: Time) -> Option<StatusUpdate> {
+    pub(crate) fn take_status_update(&mut self, now: Time) -> Option<StatusUpdate> {
         let update = StatusUpdate {
             moment: self.history.stamp().filter(|_| self.takes_part(now)),
             state: self.status,
@@ -39,7 +39,7 @@ impl Peers {
     }
 
     /// Handles a status update from another member.
-    pub fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
+    pub(crate) fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
         let peer = self.peer(from);
         (peer.state, peer.disk) = (Some(update.state), update.disk);
         self.note_peer_has_log(update.state.has_log);
@@ -64,14 +64,14 @@ impl Peers {
     }
 
     /// Sets the status that this member reports to its peers.
-    pub fn set_state(&mut self, state: Status) {
+    pub(crate) fn set_state(&mut self, state: Status) {
         self.status = state;
     }
 
     /// Whether writes must be refused because disks are nearly full: the reachable voters with enough space are not a
     /// majority, and at least one reachable voter is low on space. Without the second condition, a mere loss of
     /// connections would be reported as full disks.
-    pub fn lacks_disk_space(&self) -> bool {
+    pub(crate) fn lacks_disk_space(&self) -> bool {
         let is_low_on_space = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer.is_reachable().then(|| peer.state.is_some_and(|state| state.lacks_room)),
             None => Some(self.status.lacks_room),
@@ -125,7 +125,7 @@ impl Peers {
 
     /// Asks the leader of the current term to hand over its leadership, with the next status update. Returns `false` if
     /// such a request is already pending.
-    pub fn request_failover(&mut self) -> bool {
+    pub(crate) fn request_failover(&mut self) -> bool {
         self.failover_to_send.replace(self.log.term).is_none()
     }
 

@@ -35,14 +35,15 @@ mod storage;
 #[cfg(test)]
 mod tests;
 
-pub use clock::Clock;
+pub(crate) use clock::Clock;
 pub(crate) use commands::streams;
+pub(crate) use execution::padding_bytes;
 pub(crate) use execution::prefetch::PREFETCHED_REQUESTS;
 pub(crate) use execution::returns;
 pub(crate) use execution::savepoint::{any_write, can_redo};
 pub(crate) use execution::sizes::Estimate;
-pub use execution::{outcome, padding_bytes, trial, waiting};
-pub use frozen::Frozen;
+pub use execution::{outcome, trial, waiting};
+pub(crate) use frozen::Frozen;
 pub use limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
 pub use storage::{clock, events, frozen};
 
@@ -205,9 +206,8 @@ impl Keyspace {
         self.set_clock(clock);
     }
 
-    /// Prefetches the data of `keys` into the CPU cache. In a large database, prefetching for about 16 commands at once
-    /// halves their run time.
-    pub fn prefetch<'k>(&self, database: usize, keys: impl Iterator<Item = &'k [u8]>) {
+    #[cfg(test)]
+    pub(crate) fn prefetch<'k>(&self, database: usize, keys: impl Iterator<Item = &'k [u8]>) {
         self.replicated.databases.get(database).prefetch(keys);
     }
 
@@ -220,7 +220,7 @@ impl Keyspace {
     ///
     /// Expired keys are removed only when a log entry is applied, and only a limited number per entry. So as long as
     /// the returned time is in the past, another entry is needed.
-    pub fn next_expiry_ms(&self) -> Option<u64> {
+    pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let expiries = self.replicated.databases.all().filter_map(|(_, items)| items.next_expiry_ms());
         expiries.min()
     }
@@ -244,7 +244,7 @@ impl Keyspace {
 
     /// The nominal size of the keys and their values, in bytes: the sum of their `MEMORY USAGE`. Collections take less
     /// memory than that.
-    pub fn key_bytes(&self) -> usize {
+    pub(crate) fn key_bytes(&self) -> usize {
         self.replicated.databases.all().map(|(_, items)| items.size().nominal).sum()
     }
 
@@ -264,7 +264,7 @@ impl Keyspace {
     }
 
     /// Sets the limits for reads and for the requests of trials.
-    pub fn set_limits(&mut self, limits: RequestLimits) {
+    pub(crate) fn set_limits(&mut self, limits: RequestLimits) {
         Arc::make_mut(&mut self.local.limits).configured = limits;
     }
 
@@ -281,17 +281,17 @@ impl Keyspace {
     }
 
     /// Whether some parts of an outcome have arrived, but not the last one.
-    pub fn has_parts(&self) -> bool {
+    pub(crate) fn has_parts(&self) -> bool {
         !self.replicated.parts.is_empty()
     }
 
     /// The parts of an unfinished outcome. Whoever applies log entries maintains them, and snapshots include them.
-    pub fn parts_mut(&mut self) -> &mut Vec<Part> {
+    pub(crate) fn parts_mut(&mut self) -> &mut Vec<Part> {
         &mut self.replicated.parts
     }
 
     /// Locks this member's script cache, which holds the source code of scripts that were run or loaded.
-    pub fn script_cache(&self) -> MutexGuard<'_, ScriptCache> {
+    pub(crate) fn script_cache(&self) -> MutexGuard<'_, ScriptCache> {
         self.local.script_cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -302,7 +302,7 @@ impl Keyspace {
 
     /// Moves the unreplicated state (limits, script cache, subscribers and statistics) over from `before`, the keyspace that this one
     /// replaces.
-    pub fn take_local_state(&mut self, before: &mut Keyspace) {
+    pub(crate) fn take_local_state(&mut self, before: &mut Keyspace) {
         let expired_keys = before.expired_keys();
         self.local.take_over(&mut before.local, expired_keys);
     }

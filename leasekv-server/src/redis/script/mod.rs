@@ -50,7 +50,8 @@ use super::table::Spec;
 use super::version::LogVersion;
 pub(super) use commands::Rules;
 pub(crate) use functions::{Declaration, Library};
-pub use legacy::{RunCommand, budget, eval};
+pub(crate) use legacy::budget;
+pub use legacy::eval;
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];

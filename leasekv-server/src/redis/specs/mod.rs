@@ -93,7 +93,7 @@ const WATCH: Spec = Spec {
 
 /// The internal form of `WATCH`, which goes through the Raft log like a write: `watch KEY ... ID`. The ID is random,
 /// and lets the client's transaction refer to this watch later.
-pub static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -2, 1), ..named("watch") };
+pub(crate) static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -2, 1), ..named("watch") };
 
 /// A [transaction](super::transaction) with writes or watched keys.
 pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..named("exec") };
@@ -101,10 +101,10 @@ pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..named("exec") };
 pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..named("exec") };
 
 /// The read with which the server makes a client wait until its member is up to date.
-pub static CATCH_UP: Spec = Spec { number: UNCOUNTED, ..named("exists") };
+pub(crate) static CATCH_UP: Spec = Spec { number: UNCOUNTED, ..named("exists") };
 
 /// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
-pub static SCRIPT_READ: Spec = derived(Spec {
+pub(crate) static SCRIPT_READ: Spec = derived(Spec {
     name: "script",
     number: named("script").number,
     arity: -2,

@@ -10,7 +10,7 @@ const STEPS: usize = 8;
 const BUCKETS: usize = 34 * STEPS;
 
 #[derive(Debug)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     buckets: [Counter; BUCKETS],
     count: Counter,
     total_ns: Counter,
@@ -45,11 +45,11 @@ impl Histogram {
         self.buckets.iter().chain([&self.count, &self.total_ns]).for_each(|it| it.set(0));
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count.get()
     }
 
-    pub fn total(&self) -> Duration {
+    pub(crate) fn total(&self) -> Duration {
         Duration::from_nanos(self.total_ns.get())
     }
 
@@ -62,7 +62,7 @@ impl Histogram {
     }
 
     /// The duration that `percent` of the calls have stayed below. It is too high by up to an eighth.
-    pub fn percentile(&self, percent: f64) -> Duration {
+    pub(crate) fn percentile(&self, percent: f64) -> Duration {
         let wanted = self.count() as f64 * percent / 100.0;
         let found = self.cumulative().find(|(_, count)| *count as f64 >= wanted);
         Duration::from_nanos(found.map_or(0, |(end_ns, _)| end_ns))
@@ -70,7 +70,7 @@ impl Histogram {
 
     /// Bounds in microseconds, each twice the last, with the number of durations below them. Bounds that add nothing
     /// are left out. They are rounded as in Redis: 1, 2, 4, 8, 16, 33, 66 and so on.
-    pub fn by_doublings(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn by_doublings(&self) -> Vec<(u64, u64)> {
         let bounds = self.cumulative().filter(|(ns, count)| *ns >= 1_024 && ns.is_power_of_two() && *count > 0);
         let mut bounds: Vec<_> = bounds.map(|(ns, count)| ((ns + ns / 128) / 1_000, count)).collect();
         bounds.dedup_by_key(|(_, count)| *count);

@@ -25,9 +25,9 @@ use super::specs::SPECS;
 use super::table::{Spec, find, look_up};
 use audit::Audit;
 
-pub use histogram::Histogram;
+pub(crate) use histogram::Histogram;
 pub(crate) use slow_log::is_secret;
-pub use slow_log::{Sender, SlowLog};
+pub(crate) use slow_log::{Sender, SlowLog};
 
 /// Reading the clock twice would slow down the cheapest commands by a tenth. So after this many calls of such a
 /// command, only some are timed.
@@ -87,7 +87,7 @@ pub struct Usage {
 
 impl Usage {
     /// The durations of all calls so far.
-    pub fn durations(&self) -> &Histogram {
+    pub(crate) fn durations(&self) -> &Histogram {
         let histogram = self.durations.get_or_init(Box::default);
         let skipped = self.skipped.take();
         self.may_skip.set(self.may_skip.get().saturating_sub(skipped));
@@ -151,7 +151,7 @@ impl Default for Statistics {
 
 impl Statistics {
     /// Begins to time commands. Only the first call has an effect.
-    pub fn set_stopwatch(&self, stopwatch: Stopwatch) {
+    pub(crate) fn set_stopwatch(&self, stopwatch: Stopwatch) {
         self.stopwatch.get_or_init(|| stopwatch);
     }
 
@@ -167,7 +167,7 @@ impl Statistics {
         SPECS.iter().zip(&self.commands).filter(|(_, usage)| usage.is_used())
     }
 
-    pub fn errors_by_code(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+    pub(crate) fn errors_by_code(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.errors_by_code.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -180,19 +180,19 @@ impl Statistics {
     }
 
     /// Sets the least duration of a request in the slow log; `None` turns the log off.
-    pub fn set_slow_threshold(&self, threshold: Option<Duration>) {
+    pub(crate) fn set_slow_threshold(&self, threshold: Option<Duration>) {
         self.slow_log().threshold = threshold;
         self.commands.iter().for_each(|usage| usage.may_skip.set(0));
     }
 
     /// The longest durations since the last call: of the commands that Redis calls fast, and of the others.
-    pub fn take_longest(&self) -> [Duration; 2] {
+    pub(crate) fn take_longest(&self) -> [Duration; 2] {
         self.longest_ns.each_ref().map(|it| Duration::from_nanos(it.take()))
     }
 
     /// Counts a call of the command with this [number](Spec::number). `reply` is its encoded reply, or the first part.
     #[inline]
-    pub fn note_reply(&self, number: u16, reply: &[u8]) {
+    pub(crate) fn note_reply(&self, number: u16, reply: &[u8]) {
         let Some(usage) = self.commands.get(usize::from(number)) else {
             return;
         };
@@ -222,7 +222,7 @@ impl Statistics {
     }
 
     /// Counts a request that was not run. It may be invalid.
-    pub fn note_rejected(&self, args: &[&[u8]], error: &[u8]) {
+    pub(crate) fn note_rejected(&self, args: &[&[u8]], error: &[u8]) {
         let spec = find(args[0]).filter(|spec| !spec.is_subcommand()).and_then(|spec| match args.get(1) {
             Some(name) if spec.subcommands().next().is_some() => find(&[args[0], b"|", name].concat()),
             _ => Some(spec),
@@ -232,7 +232,7 @@ impl Statistics {
     }
 
     /// Counts an error reply with this text.
-    pub fn note_error(&self, text: &[u8]) {
+    pub(crate) fn note_error(&self, text: &[u8]) {
         self.errors.add(1);
         self.refused_for_memory.add(text.starts_with(Error::MEMORY_FULL.text()).into());
         let (mut counts, code) = (self.errors_by_code(), code(text));
@@ -269,7 +269,7 @@ impl Statistics {
     }
 
     /// Like [`stop`](Self::stop), for a duration that was measured elsewhere.
-    pub fn note_duration(&self, duration: Duration, spec: &Spec, args: &[&[u8]], connection: Option<u64>) {
+    pub(crate) fn note_duration(&self, duration: Duration, spec: &Spec, args: &[&[u8]], connection: Option<u64>) {
         let args = split_prefix(args).1;
         let spec = resolved(spec, args);
         let Some(usage) = self.commands.get(usize::from(spec.number)) else {

@@ -29,7 +29,7 @@ const SECRET_SETTINGS: [&str; 7] = [
 
 /// What only the server knows about an entry.
 #[derive(Clone, Debug, Default)]
-pub struct Sender {
+pub(crate) struct Sender {
     pub unix_seconds: u64,
     pub address: String,
     pub name: String,
@@ -67,11 +67,11 @@ impl SlowLog {
         self.threshold
     }
 
-    pub fn max_len(&self) -> usize {
+    pub(crate) fn max_len(&self) -> usize {
         self.max_len
     }
 
-    pub fn set_max_len(&mut self, max_len: usize) {
+    pub(crate) fn set_max_len(&mut self, max_len: usize) {
         self.max_len = max_len;
         self.entries.truncate(max_len);
     }
@@ -91,11 +91,7 @@ impl SlowLog {
     }
 
     /// Completes the new entries. `describe` gets the ID of a connection.
-    pub fn add_senders(&mut self, describe: impl Fn(u64) -> Sender) {
-        self.complete(|connection| (describe(connection), true));
-    }
-
-    /// Like [`add_senders`](Self::add_senders). `describe` also says whether others than operators may see the entry.
+    /// `describe` also says whether others than operators may see the entry.
     pub(crate) fn complete(&mut self, describe: impl Fn(u64) -> (Sender, bool)) {
         for entry in self.entries.iter_mut().take_while(|entry| entry.sender.is_none()) {
             let (sender, is_public) = describe(entry.connection);

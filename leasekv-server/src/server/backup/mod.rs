@@ -13,6 +13,6 @@
 //! | [`reading`] | reads a backup, and verifies that it is complete and unmodified |
 
 pub(crate) mod label;
-pub mod reading;
+pub(crate) mod reading;
 pub mod requests;
 pub(crate) mod seal;

@@ -20,7 +20,7 @@ const MAX_LINE_BYTES: u64 = 32;
 
 /// The reason why a file is not known to be a whole backup. Positions are offsets in bytes.
 #[derive(Debug)]
-pub enum Flaw {
+pub(crate) enum Flaw {
     Unreadable(io::Error),
     Empty,
     /// The file is not a backup. The text says what it seems to be.
@@ -88,37 +88,33 @@ impl From<io::Error> for Flaw {
     }
 }
 
-/// Reads a whole backup, and returns its number of keys.
-///
-/// # Errors
-///
-/// The reason why the backup could not be verified as complete and unmodified.
-pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
+#[cfg(test)]
+pub(crate) fn check(from: impl BufRead) -> Result<u64, Flaw> {
     summarize(from).map(|summary| summary.keys)
 }
 
 /// The key count of a verified backup, and its *label*, which says when and from where the backup was made.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Summary {
+pub(crate) struct Summary {
     pub keys: u64,
     /// Printable lines with the backup's time, cluster, log index and origin. Empty for format 1, which has no label.
     pub label: Vec<String>,
 }
 
-/// Like [`check`], and returns the backup's label as well.
+/// Reads a whole backup, and returns its number of keys and its label.
 ///
 /// # Errors
 ///
-/// As for [`check`].
-pub fn summarize(from: impl BufRead) -> Result<Summary, Flaw> {
+/// The reason why the backup could not be verified as complete and unmodified.
+pub(crate) fn summarize(from: impl BufRead) -> Result<Summary, Flaw> {
     let mut reader = Reader::new(from);
     while reader.next_request()?.is_some() {}
     Ok(Summary { keys: reader.tally.keys, label: reader.label })
 }
 
 /// A reader of a backup. It holds only one request in memory.
-pub struct Reader<R> {
+pub(crate) struct Reader<R> {
     from: R,
     /// The key count and the checksum of what was read so far.
     tally: Tally,
@@ -139,7 +135,7 @@ impl<R> fmt::Debug for Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    pub fn new(from: R) -> Reader<R> {
+    pub(crate) fn new(from: R) -> Reader<R> {
         Reader {
             from,
             tally: Tally::new(),
@@ -157,7 +153,7 @@ impl<R: BufRead> Reader<R> {
     /// # Errors
     ///
     /// The reason why the backup is not known to be whole. After an error or `None`, do not call this again.
-    pub fn next_request(&mut self) -> Result<Option<Vec<Vec<u8>>>, Flaw> {
+    pub(crate) fn next_request(&mut self) -> Result<Option<Vec<Vec<u8>>>, Flaw> {
         self.start = self.position;
         if self.from.fill_buf()?.is_empty() {
             return Err(match (self.position, self.is_sealed) {

@@ -10,5 +10,5 @@
 
 pub(crate) mod asking;
 pub(crate) mod enrolling;
-pub mod remote;
+pub(crate) mod remote;
 pub(crate) mod resp;

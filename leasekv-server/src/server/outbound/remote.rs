@@ -154,7 +154,7 @@ impl fmt::Display for RequestError {
 
 /// Returns the address for connecting to a server on this machine that listens on `listen`. For a server that listens
 /// on all interfaces, this is the loopback address.
-pub fn own_address(mut listen: SocketAddr) -> SocketAddr {
+pub(crate) fn own_address(mut listen: SocketAddr) -> SocketAddr {
     match listen.ip() {
         ip if !ip.is_unspecified() => {}
         IpAddr::V4(_) => listen.set_ip(Ipv4Addr::LOCALHOST.into()),

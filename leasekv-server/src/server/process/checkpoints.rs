@@ -43,7 +43,7 @@ type Answers = Mutex<BTreeMap<Question, String>>;
 
 /// The latest checkpoints, oldest first.
 #[derive(Debug, Default)]
-pub struct Checkpoints(VecDeque<Handle>);
+pub(crate) struct Checkpoints(VecDeque<Handle>);
 
 /// The event loop's handle to a checkpoint. Dropping it ends the thread, which frees the keys.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ struct Handle {
 
 impl Checkpoints {
     /// Keeps a checkpoint that the member has taken.
-    pub fn add(&mut self, checkpoint: Checkpoint) {
+    pub(crate) fn add(&mut self, checkpoint: Checkpoint) {
         let Checkpoint { id, index, keys } = checkpoint;
         self.0.retain(|handle| !handle.thread.is_finished());
         if self.0.len() == MAX_CHECKPOINTS {

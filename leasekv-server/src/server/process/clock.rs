@@ -14,16 +14,16 @@ const MAX_READINGS: usize = 100;
 
 /// A monotonic clock that begins at zero.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     started: Duration,
 }
 
 impl Clock {
-    pub fn start() -> Clock {
+    pub(crate) fn start() -> Clock {
         Clock { started: time_since_boot() }
     }
 
-    pub fn now(self) -> Time {
+    pub(crate) fn now(self) -> Time {
         Time::from_epoch(time_since_boot().saturating_sub(self.started))
     }
 

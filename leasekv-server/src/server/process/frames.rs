@@ -26,19 +26,19 @@ use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;
 
 /// The first bytes of a connection from another member.
-pub const MAGIC: [u8; 8] = *b"\0leasekv";
+pub(crate) const MAGIC: [u8; 8] = *b"\0leasekv";
 /// The protocol version. It is sent right after [`MAGIC`].
-pub const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 /// The number of bytes before a connection's first frame: [`MAGIC`] plus the protocol version.
-pub const OPENING_BYTES: usize = MAGIC.len() + 4;
+pub(crate) const OPENING_BYTES: usize = MAGIC.len() + 4;
 /// The maximum length of a frame in bytes.
-pub const MAX_BYTES: usize = 64 << 20;
+pub(crate) const MAX_BYTES: usize = 64 << 20;
 /// The maximum length of a handshake frame. The limit is low because the peer is not authenticated yet.
 const MAX_HELLO_BYTES: usize = 4 << 10;
 
 /// The first frame on a connection between members. It identifies the sender and the intended receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello<'a> {
+pub(crate) struct Hello<'a> {
     /// The ID of the sender's cluster.
     pub cluster: u128,
     /// The ID of the sender.
@@ -61,11 +61,11 @@ const ANSWER_TRAILER: &[u8] = b"\0crc32c\0pings";
 /// The end of a [`Response::Dismissal`], which has no checksum.
 const DISMISSAL_TRAILER: &[u8] = b"\0pings";
 /// The byte that acknowledges the arrival of a ping or other bytes.
-pub const ACK: u8 = 6;
+pub(crate) const ACK: u8 = 6;
 
 /// A frame that another member sends after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Frame {
+pub(crate) enum Frame {
     /// A Raft message.
     Message(Message<Batch>),
     /// An update on the sender's status.
@@ -99,7 +99,7 @@ pub(crate) fn too_old(member: Id) -> String {
 }
 
 /// Writes the beginning of a connection: [`MAGIC`], the version, and the first frame.
-pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>) {
+pub(crate) fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>) {
     let Handshake { version, history, state, log, address, lineage } = handshake;
     to.extend_from_slice(&MAGIC);
     to.extend_from_slice(&VERSION.to_le_bytes());
@@ -116,7 +116,7 @@ pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>)
 /// # Errors
 ///
 /// If the frame is invalid.
-pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String> {
+pub(crate) fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String> {
     let Some(data) = checksums::strip_with_trailer(frame, HELLO_TRAILER)? else {
         return Ok((take(frame)?.0, None));
     };
@@ -161,7 +161,7 @@ pub(crate) fn read_response(frame: &[u8]) -> Result<Option<Response>, String> {
 }
 
 /// Writes a [`Frame::Message`].
-pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
+pub(crate) fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
     write_checked(0, to, |to| {
         encode(message, to);
         if let Body::Snapshot(part) = &message.body
@@ -187,7 +187,7 @@ pub(crate) fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
 }
 
 /// Writes a [`Frame::Forwarded`].
-pub fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
+pub(crate) fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
     write_checked(FORWARDED_FLAG, to, |to| {
         *to = message.encode(std::mem::take(to)).expect("writing to memory cannot fail");
     });
@@ -272,7 +272,7 @@ fn encode(what: &impl Serialize, to: &mut Vec<u8>) {
 /// # Errors
 ///
 /// If the connection does not begin with [`MAGIC`].
-pub fn version(bytes: &[u8]) -> Result<Option<u32>, String> {
+pub(crate) fn version(bytes: &[u8]) -> Result<Option<u32>, String> {
     let length = bytes.len().min(MAGIC.len());
     if bytes[..length] != MAGIC[..length] {
         return Err("its first bytes are not those of the protocol between members".to_owned());
@@ -287,7 +287,7 @@ pub fn version(bytes: &[u8]) -> Result<Option<u32>, String> {
 /// # Errors
 ///
 /// If the frame is too long.
-pub fn next<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, String> {
+pub(crate) fn next<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, String> {
     let Some((length, rest)) = bytes[*at..].split_first_chunk() else {
         return Ok(None);
     };

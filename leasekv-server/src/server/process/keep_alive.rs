@@ -31,7 +31,7 @@ use crate::member::forwarding::LONG_FREEZE;
 use leasekv::consensus::Envelope;
 
 /// A turn counts as long once it has lasted this long. The value equals the heartbeat interval.
-pub const LONG_TURN: Duration = Duration::from_millis(100);
+pub(crate) const LONG_TURN: Duration = Duration::from_millis(100);
 /// The time between two keep-alives.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two attempts to send, while a link has unsent bytes and its peer is reading them.
@@ -45,13 +45,13 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one turn may take before the member counts as hung. That is three times `--max-request-time`, because one
 /// turn can contain three long operations: serving a read, applying a log entry, and a *trial*. In a trial, the leader
 /// runs a new request before it logs it, to check that the request stays within the limits.
-pub fn hang_timeout(max_request_time: Duration) -> Duration {
+pub(crate) fn hang_timeout(max_request_time: Duration) -> Duration {
     max_request_time.saturating_mul(3).max(MIN_HANG_TIMEOUT)
 }
 
 /// The event loop's handle of the thread. The thread ends when this is dropped.
 #[derive(Debug)]
-pub struct KeepAlive {
+pub(crate) struct KeepAlive {
     state: Arc<Mutex<State>>,
     thread: Repeater,
     hang_timeout: Duration,
@@ -92,7 +92,7 @@ struct Turn {
 }
 
 /// Locks a value that the event loop shares with the keep-alive thread. Panics if the mutex is poisoned.
-pub fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().expect("no thread panics while it holds the lock")
 }
 
@@ -102,7 +102,7 @@ impl KeepAlive {
     /// # Errors
     ///
     /// If no thread can be started.
-    pub fn start(links: Arc<Mutex<Links>>, hang_timeout: Duration) -> io::Result<KeepAlive> {
+    pub(crate) fn start(links: Arc<Mutex<Links>>, hang_timeout: Duration) -> io::Result<KeepAlive> {
         let state = Arc::default();
         let mut watcher =
             Watcher { state: Arc::downgrade(&state), links, due_at: system::now(), last_duty: Duty::Send };
@@ -111,11 +111,11 @@ impl KeepAlive {
     }
 
     /// Records that a turn begins. The thread sends keep-alives if the turn becomes long.
-    pub fn begin_turn(&self) {
+    pub(crate) fn begin_turn(&self) {
         lock(&self.state).turn = Some(Turn { began: system::now(), timeout: self.hang_timeout });
     }
 
-    pub fn end_turn(&self) {
+    pub(crate) fn end_turn(&self) {
         lock(&self.state).turn = None;
     }
 
@@ -127,7 +127,7 @@ impl KeepAlive {
     }
 
     /// Updates the keep-alives to match the member's current state. Call this before work that may take long.
-    pub fn prepare(&self, node: &Node) {
+    pub(crate) fn prepare(&self, node: &Node) {
         let mut state = lock(&self.state);
         state.messages.clear();
         node.keep_alives(&mut state.messages);
@@ -139,7 +139,7 @@ impl KeepAlive {
 
     /// Runs `store`, which may block on the disk. If it blocks for `DISK_TIMEOUT`, the keep-alives stop, so that the
     /// other members treat this one as failed.
-    pub fn while_storing(&self, store: impl FnOnce()) {
+    pub(crate) fn while_storing(&self, store: impl FnOnce()) {
         if let Some(turn) = &mut lock(&self.state).turn {
             turn.timeout = turn.timeout.min(system::now() - turn.began + DISK_TIMEOUT);
         }

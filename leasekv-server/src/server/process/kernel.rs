@@ -15,7 +15,7 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 /// # Errors
 ///
 /// If the system refuses.
-pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
+pub(crate) fn keep_alive(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_socket_keepalive(&socket, true)?;
     sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
     sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;
@@ -32,7 +32,7 @@ pub(super) fn read_status(path: &str) -> Option<String> {
 }
 
 /// The resident set size of this process, in bytes. `None` on systems other than Linux.
-pub fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     read_size("/proc/self/status", "VmRSS:")
 }
 

@@ -87,7 +87,7 @@ const MAX_IP_ADDRESSES: usize = 16;
 
 /// The links to all other members.
 #[derive(Debug)]
-pub struct Links {
+pub(crate) struct Links {
     links: Vec<Link>,
     /// The lowest mio token that a link may use.
     first_token: usize,
@@ -229,7 +229,7 @@ impl fmt::Display for Problem {
 
 impl Links {
     /// Creates an empty set of links. Each new link will get the lowest free mio token, starting at `first`.
-    pub fn new(
+    pub(crate) fn new(
         settings: &Settings,
         identity: &Identity,
         tls: Option<Tls>,
@@ -267,7 +267,7 @@ impl Links {
 
     /// Adds and removes links, and updates their addresses, as the members change. Returns the members whose links
     /// were removed.
-    pub fn update_members(&mut self, node: &Node) -> Vec<Id> {
+    pub(crate) fn update_members(&mut self, node: &Node) -> Vec<Id> {
         let gone = self.links.extract_if(.., |link| !node.peers.knows(link.to));
         let gone = gone.map(|link| link.to).collect();
         for to in node.peers.ids() {
@@ -304,7 +304,7 @@ impl Links {
 
     /// Whether the link to a member is open and its buffer is not full. If not, the caller must drop its messages to
     /// that member.
-    pub fn has_room(&self, to: Id) -> bool {
+    pub(crate) fn has_room(&self, to: Id) -> bool {
         (self.links.iter()).any(|link| link.to == to && link.has_room(self.max_waiting_bytes))
     }
 
@@ -326,7 +326,7 @@ impl Links {
     ///
     /// The keep-alive thread calls this during a long turn. It does not open or close links: the event loop notices a
     /// broken connection after the turn.
-    pub fn keep_alive(&mut self, messages: Option<&[Envelope<Batch>]>) -> bool {
+    pub(crate) fn keep_alive(&mut self, messages: Option<&[Envelope<Batch>]>) -> bool {
         let mut is_sending = false;
         for link in &mut self.links {
             let State::Open(stream, ..) = &mut link.state else {
@@ -347,7 +347,7 @@ impl Links {
     }
 
     /// Records that member `to` is too busy to read, so that its link does not count as dead.
-    pub fn note_busy(&mut self, to: Id, now: Time) {
+    pub(crate) fn note_busy(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             match &mut link.state {
                 State::Opening(_, attempt) if attempt.is_connected => attempt.since = now,
@@ -370,7 +370,7 @@ impl Links {
     }
 
     /// Appends a ping to the buffer of each link whose ping is due.
-    pub fn ping(&mut self, now: Time) {
+    pub(crate) fn ping(&mut self, now: Time) {
         for link in &mut self.links {
             if let State::Open(_, liveness, _) = &mut link.state
                 && liveness.take_due_ping(now)
@@ -402,7 +402,7 @@ impl Links {
 
     /// Resets the reconnect backoff for member `to`. Call this when `to` has connected to this member, which shows that
     /// `to` is up.
-    pub fn reset_backoff(&mut self, to: Id, now: Time) {
+    pub(crate) fn reset_backoff(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             link.backoff = MIN_BACKOFF;
             link.peer_up_until = now + EXTENDED_TIMEOUT;
@@ -458,12 +458,12 @@ impl Links {
     }
 
     /// The time by which [`ping`](Self::ping) and `flush_and_reconnect` must be called again.
-    pub fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         self.links.iter().map(Link::deadline).min()
     }
 
     /// Returns the number of open links, and the number of unsent bytes on all links.
-    pub fn stats(&self) -> (usize, usize) {
+    pub(crate) fn stats(&self) -> (usize, usize) {
         let open = self.links.iter();
         let open = open.filter(|link| link.is_open());
         (open.count(), self.links.iter().map(|link| link.output.len()).sum())

@@ -35,7 +35,7 @@ const MAX_UNANSWERED_TURNS: u8 = 3;
 
 /// The state of the side that has opened the connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     /// When the next ping is due.
     ping_at: Time,
     /// When the oldest unanswered ping was sent.
@@ -47,12 +47,12 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    pub fn new(now: Time) -> Outgoing {
+    pub(crate) fn new(now: Time) -> Outgoing {
         Outgoing { ping_at: now, awaiting_since: None, is_peer_busy: false, unanswered_turns: 0 }
     }
 
     /// Whether a ping is due. If so, the caller must send it.
-    pub fn take_due_ping(&mut self, now: Time) -> bool {
+    pub(crate) fn take_due_ping(&mut self, now: Time) -> bool {
         let is_due = now >= self.ping_at;
         if is_due {
             self.ping_at = now + PING_INTERVAL;
@@ -77,24 +77,24 @@ impl Outgoing {
         }
     }
 
-    pub fn note_acknowledgement(&mut self) {
+    pub(crate) fn note_acknowledgement(&mut self) {
         (self.awaiting_since, self.unanswered_turns) = (None, 0);
     }
 
     /// When the link counts as dead, unless an acknowledgement arrives first.
-    pub fn dead_at(&self) -> Time {
+    pub(crate) fn dead_at(&self) -> Time {
         self.awaiting_since.map_or(Time::NEVER, |since| since + ANSWER_TIMEOUT)
     }
 
     /// The time at which the next ping is due or the link times out, whichever is earlier.
-    pub fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> Time {
         self.ping_at.min(self.dead_at())
     }
 }
 
 /// The state of the side that has accepted the connection.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Incoming {
+pub(crate) struct Incoming {
     /// When bytes last arrived after the handshake.
     heard_at: Option<Time>,
     /// When bytes were last acknowledged.
@@ -104,18 +104,18 @@ pub struct Incoming {
 impl Incoming {
     /// Whether the peer has sent anything after the handshake. Until then, the connection may be an attempt that the
     /// peer has already abandoned.
-    pub fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         self.heard_at.is_some()
     }
 
     /// Whether the peer has sent something recently. The limit is two and a half ping intervals, so that one late ping
     /// is tolerated.
-    pub fn is_lively(&self, now: Time) -> bool {
+    pub(crate) fn is_lively(&self, now: Time) -> bool {
         self.heard_at.is_some_and(|at| now.since(at) < PING_INTERVAL * 5 / 2)
     }
 
     /// Records that bytes have arrived, with or without a ping. Returns whether to acknowledge them.
-    pub fn note_bytes(&mut self, now: Time, has_ping: bool) -> bool {
+    pub(crate) fn note_bytes(&mut self, now: Time, has_ping: bool) -> bool {
         self.heard_at = Some(now);
         let is_old = |at| now.since(at) >= ACK_INTERVAL;
         let is_due = has_ping || self.acknowledged_at.is_none_or(is_old);
@@ -126,7 +126,7 @@ impl Incoming {
     }
 
     /// Whether a connection that was accepted at `since` is dead.
-    pub fn is_dead(&self, since: Time, now: Time) -> bool {
+    pub(crate) fn is_dead(&self, since: Time, now: Time) -> bool {
         now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
     }
 }

@@ -9,15 +9,15 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::kernel::read_status;
 
+pub(crate) use super::kernel::resident_bytes;
 pub(crate) use super::kernel::total_bytes;
-pub use super::kernel::{keep_alive, resident_bytes};
 
 /// The number of file descriptors that are reserved for everything but clients: files, connections to other members,
 /// listeners and the like.
 const RESERVED_FILES: u64 = 128;
 
 /// Lowers the calling thread's priority. Works only on Linux, which has per-thread priorities.
-pub fn lower_thread_priority() {
+pub(crate) fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(10) {
         warn!("cannot lower a thread's priority: {error}");
@@ -25,7 +25,7 @@ pub fn lower_thread_priority() {
 }
 
 /// The CPU time of the process or of the calling thread, as `[user, system]`. `None` on systems other than Linux.
-pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
+pub(crate) fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
     const TICK: Duration = Duration::from_millis(10);
     let status = read_status(if of_thread { "/proc/thread-self/stat" } else { "/proc/self/stat" })?;
     // The fields follow the program's name, which is in parentheses and may contain spaces. `utime` and `stime` are the
@@ -36,14 +36,8 @@ pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
 }
 
 /// This machine's wall-clock time, as Unix time.
-pub fn unix_time() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     super::system::unix_time()
-}
-
-/// The memory that this process may use, in bytes: the least of the machine's memory, its cgroup limits and its resource
-/// limits. `None` if none of these is known.
-pub fn memory_limit() -> Option<usize> {
-    MemoryLimits::read().least()
 }
 
 /// The limits on the memory of this process, in bytes.
@@ -125,7 +119,7 @@ pub(crate) fn default_max_memory_warning(limit: usize) -> String {
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
 /// can accept: `clients`, or fewer if the system does not allow that many files.
-pub fn raise_file_limit(clients: usize) -> usize {
+pub(crate) fn raise_file_limit(clients: usize) -> usize {
     let needed = clients as u64 + RESERVED_FILES;
     // Ask for more than `needed`, because `RESERVED_FILES` is not enough in the worst case: a cluster of the maximum
     // size, in which operators also use all the extra connections that are allowed beyond `--max-clients`.
@@ -157,7 +151,7 @@ pub fn raise_file_limit(clients: usize) -> usize {
 /// # Errors
 ///
 /// If the system does not support this.
-pub fn end_with_parent() -> Result<(), String> {
+pub(crate) fn end_with_parent() -> Result<(), String> {
     #[cfg(target_os = "linux")]
     {
         let signal = Some(rustix::process::Signal::TERM);

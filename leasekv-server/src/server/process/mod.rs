@@ -37,28 +37,29 @@
 
 mod algorithms;
 pub(crate) mod bootstrap_risk;
-pub mod checkpoints;
+pub(crate) mod checkpoints;
 pub(super) mod checksums;
-pub mod clock;
+pub(crate) mod clock;
 pub(crate) mod digest;
 mod expiry;
-pub mod frames;
-pub mod keep_alive;
+pub(crate) mod frames;
+pub(crate) mod keep_alive;
 mod kernel;
-pub mod links;
-pub mod liveness;
+pub(crate) mod links;
+pub(crate) mod liveness;
 pub mod logging;
-pub mod machine;
+pub(crate) mod machine;
 pub(crate) mod memory;
 mod messages;
 #[cfg(feature = "mistakes")]
 mod mistakes;
-pub mod node;
-pub mod problem;
+pub(crate) mod node;
+pub(crate) mod problem;
 mod readiness;
-pub mod service;
-pub mod signals;
-pub mod stream;
+pub(crate) mod service;
+#[cfg_attr(test, expect(dead_code, reason = "the simulation has its own"))]
+pub(crate) mod signals;
+pub(crate) mod stream;
 pub(crate) mod system;
-pub mod tls;
+pub(crate) mod tls;
 mod x509;

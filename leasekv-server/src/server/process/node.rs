@@ -63,7 +63,7 @@ const RESTART_GRACE: Duration = Duration::from_secs(5);
 
 /// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
-pub struct Node {
+pub(crate) struct Node {
     /// This server's Raft state and its copy of the keyspace.
     pub member: Member,
     /// Facts about the other members that Raft does not track, such as their versions and whether they have lost data.
@@ -284,7 +284,7 @@ impl Node {
     }
 
     /// Returns the time of the monotonic clock.
-    pub fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         self.clock.now()
     }
 
@@ -294,12 +294,12 @@ impl Node {
     }
 
     /// Returns the present leader, or else the last known leader. If no leader was ever known, returns this member.
-    pub fn leader(&self) -> Id {
+    pub(crate) fn leader(&self) -> Id {
         self.last_leader
     }
 
     /// The last known leader. `None` if this member has not yet seen any leader that could reach a majority.
-    pub fn known_leader(&self) -> Option<Id> {
+    pub(crate) fn known_leader(&self) -> Option<Id> {
         self.working_leader_at.map(|_| self.last_leader)
     }
 
@@ -310,7 +310,7 @@ impl Node {
 
     /// Whether this member was the leader and another member has replaced it. Returns `true` only once for each
     /// replacement.
-    pub fn take_replaced(&mut self) -> bool {
+    pub(crate) fn take_replaced(&mut self) -> bool {
         self.has_led |= self.member.is_leader();
         let is_other = self.member.leader().is_some() && !self.member.is_leader();
         is_other && std::mem::take(&mut self.has_led)
@@ -318,7 +318,7 @@ impl Node {
 
     /// Records that a turn of the event loop has begun at `now`. The turn reads the input that has arrived by then, so
     /// a peer's silence counts only up to `now`.
-    pub fn begin_turn(&mut self, now: Time) {
+    pub(crate) fn begin_turn(&mut self, now: Time) {
         self.member.note_input_read(now);
         self.was_fresh = self.member.is_fresh(now) || now < self.catches_up_until;
         self.was_readable = self.member.is_readable(now) || now < self.catches_up_until;
@@ -327,7 +327,7 @@ impl Node {
     /// Records that the current turn was long. A follower applies no new entries during a long turn, so its data may be
     /// stale now. If the follower was up to date before, it gets as much time to catch up as the turn took (`length`),
     /// but at most `MAX_CATCH_UP`.
-    pub fn note_long_turn(&mut self, length: Duration) {
+    pub(crate) fn note_long_turn(&mut self, length: Duration) {
         let now = self.now();
         self.member.note_sent_late(now);
         if self.was_fresh {
@@ -338,7 +338,7 @@ impl Node {
 
     /// Whether this follower's keys are stale only because of its own long turn. `READONLY` clients then wait instead
     /// of getting an error, and the member stays ready.
-    pub fn is_catching_up(&self, now: Time) -> bool {
+    pub(crate) fn is_catching_up(&self, now: Time) -> bool {
         !self.member.is_leader()
             && (self.was_fresh && !self.member.is_fresh(now) || self.was_readable && !self.member.is_readable(now))
     }
@@ -431,12 +431,12 @@ impl Node {
     }
 
     /// Whether this member has joined its cluster, but has received no log entry yet, and so knows no other member.
-    pub fn awaits_first_entry(&self) -> bool {
+    pub(crate) fn awaits_first_entry(&self) -> bool {
         !self.member.has_log() && !self.member.is_voter()
     }
 
     /// The address of a member, as "host:port"; `None` if it is unknown.
-    pub fn address(&self, id: Id) -> Option<&str> {
+    pub(crate) fn address(&self, id: Id) -> Option<&str> {
         match id == self.identity.id {
             true => Some(self.peers.own_address()),
             false => self.member.address(id),
@@ -445,7 +445,7 @@ impl Node {
 
     /// Adds the keep-alive messages to `messages`. They are repeated during a long turn, to show the other members that
     /// this one is still alive.
-    pub fn keep_alives(&self, messages: &mut Vec<Envelope<Batch>>) {
+    pub(crate) fn keep_alives(&self, messages: &mut Vec<Envelope<Batch>>) {
         let consensus = self.member.consensus();
         if self.peers.takes_part(consensus.now()) {
             consensus.keep_alives(|envelope| {
@@ -457,19 +457,19 @@ impl Node {
     }
 
     /// Whether this server can send messages to `member`. A server can always reach itself.
-    pub fn is_reachable(&self, member: Id) -> bool {
+    pub(crate) fn is_reachable(&self, member: Id) -> bool {
         self.member.id() == member || self.peers.is_reachable(member)
     }
 
     /// An upper bound on how stale this member's data is. `None` after a start, until the member has caught up with a
     /// leader.
-    pub fn staleness(&self) -> Option<Duration> {
+    pub(crate) fn staleness(&self) -> Option<Duration> {
         self.member.staleness(self.now())
     }
 
     /// Queues unsaved state, such as log entries and the vote, for writing to disk. Must be called after each
     /// [`step`](Self::step).
-    pub fn store(&mut self) {
+    pub(crate) fn store(&mut self) {
         let now = self.now();
         let consensus = self.member.consensus();
         let written = (consensus.term(), consensus.voted_for(), consensus.log().last());
@@ -488,7 +488,7 @@ impl Node {
     }
 
     /// Whether there is a leader that can reach a majority, as far as this member can tell.
-    pub fn has_working_leader(&self) -> bool {
+    pub(crate) fn has_working_leader(&self) -> bool {
         matches!(self.problem, None | Some(Problem::Behind | Problem::Learner | Problem::Unlinked(_)))
             && !self.is_stopped()
     }
@@ -502,7 +502,7 @@ impl Node {
     ///
     /// This is normally true only after a long time without a working leader. It is true at once if this member has
     /// stopped serving, or if a peer has rejected its handshake, for example because it was removed.
-    pub fn is_down(&self, now: Time) -> bool {
+    pub(crate) fn is_down(&self, now: Time) -> bool {
         !self.has_working_leader()
             && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
                 || self.is_stopped()
@@ -510,7 +510,7 @@ impl Node {
     }
 
     /// Whether this member has been without a working leader for so long that its clients should try another member.
-    pub fn is_cut_off(&self, now: Time) -> bool {
+    pub(crate) fn is_cut_off(&self, now: Time) -> bool {
         let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
         // `is_overdue` means that the member has gone without a leader's updates for too long:
         // - A follower that has caught up at least once since its start (its staleness is known) is overdue as soon as
@@ -529,29 +529,29 @@ impl Node {
 
     /// The leader that this member reports to clients and monitors. A leader that is cut off does not step down in
     /// Raft, but no longer claims to lead.
-    pub fn claimed_leader(&self) -> Option<Id> {
+    pub(crate) fn claimed_leader(&self) -> Option<Id> {
         self.member.leader().filter(|_| !self.is_cut_off(self.now()))
     }
 
     /// Whether clients may still believe that this member is the leader.
-    pub fn has_led(&self) -> bool {
+    pub(crate) fn has_led(&self) -> bool {
         self.has_led
     }
 
     /// Whether this member reports itself as the leader. See [`claimed_leader`](Self::claimed_leader).
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.claimed_leader() == Some(self.identity.id)
     }
 
     /// Whether the cluster has a working leader, or had one a moment ago. `CLUSTER INFO` reports this as the cluster's
     /// state.
-    pub fn is_working(&self, now: Time) -> bool {
+    pub(crate) fn is_working(&self, now: Time) -> bool {
         let is_recent = |at: Time| now.since(at) < REPORT_FAILURE_AFTER;
         self.has_working_leader() || self.working_leader_at.is_some_and(is_recent)
     }
 
     /// The reason why this member is not ready, as a message for the operator. `None` if it is ready.
-    pub fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         self.readiness().1.map(|reason| reason.to_string())
     }
 
@@ -614,7 +614,7 @@ impl Node {
     /// Waits for pending disk writes before the process exits. Gives up if the disk hangs, which is safe because writes
     /// that are not durable have not been acknowledged. Leaks the keyspace on purpose, because freeing it could take
     /// seconds.
-    pub fn close(self) {
+    pub(crate) fn close(self) {
         if let Some(id) = self.peers.recovered_peer() {
             error!(
                 "the cause is `member recover` at member {id}, which is now a new cluster. This directory still has all its data. \

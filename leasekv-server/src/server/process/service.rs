@@ -29,7 +29,7 @@ pub(crate) fn report_ready() {
 }
 
 /// The exit status of a server that ends with `fatal`.
-pub fn exit_status(fatal: &Fatal) -> u8 {
+pub(crate) fn exit_status(fatal: &Fatal) -> u8 {
     match fatal.cause {
         Cause::Failed => 1,
         Cause::Permanent | Cause::Damaged => status(false),

@@ -13,7 +13,7 @@ use signal_hook::low_level::pipe;
 
 /// Catches SIGINT, SIGTERM and SIGHUP, and remembers them until the event loop asks.
 #[derive(Debug)]
-pub struct Signals {
+pub(crate) struct Signals {
     /// A socket that becomes readable with each signal.
     pipe: UnixStream,
     shutdown: Arc<AtomicBool>,
@@ -22,7 +22,7 @@ pub struct Signals {
 
 /// The actions that were requested by signals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Requested {
+pub(crate) struct Requested {
     /// Whether SIGINT or SIGTERM has requested a graceful shutdown.
     pub shutdown: bool,
     /// Whether SIGHUP has requested a reload of the TLS files, the passwords and the users.
@@ -35,7 +35,7 @@ impl Signals {
     /// # Errors
     ///
     /// If the operating system reports an error.
-    pub fn listen(registry: &Registry, token: Token) -> io::Result<Signals> {
+    pub(crate) fn listen(registry: &Registry, token: Token) -> io::Result<Signals> {
         let (reader, writer) = Pair::pair()?;
         reader.set_nonblocking(true)?;
         let (shutdown, reload) = (Arc::default(), Arc::default());
@@ -56,7 +56,7 @@ impl Signals {
 
     /// Returns the actions that signals have requested since the last call. Once a stop is requested, `shutdown` stays
     /// set.
-    pub fn take(&mut self) -> Requested {
+    pub(crate) fn take(&mut self) -> Requested {
         while matches!(self.pipe.read(&mut [0; 64]), Ok(count) if count > 0) {}
         Requested { shutdown: self.shutdown.load(Ordering::SeqCst), reload: self.reload.swap(false, Ordering::SeqCst) }
     }

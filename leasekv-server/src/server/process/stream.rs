@@ -16,7 +16,7 @@ use crate::buffer;
 /// After any event of the socket, both reading and writing should be tried: with TLS, a write may first have to read
 /// from the socket, and a read may have to write.
 #[derive(Debug)]
-pub enum Stream {
+pub(crate) enum Stream {
     /// Without TLS.
     Plain(TcpStream),
     /// With TLS, opened by the other side.
@@ -26,7 +26,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    pub fn socket(&mut self) -> &mut TcpStream {
+    pub(crate) fn socket(&mut self) -> &mut TcpStream {
         match self {
             Stream::Plain(socket) => socket,
             Stream::Accepted(stream) => &mut stream.sock,
@@ -36,13 +36,13 @@ impl Stream {
 
     /// Makes dropping this stream reset the connection and discard its unsent bytes. Use this for a dead connection:
     /// after a normal close, the kernel would keep retransmitting those bytes for minutes.
-    pub fn abort(&mut self) {
+    pub(crate) fn abort(&mut self) {
         // If this fails, the connection merely ends in the ordinary way.
         let _ = system::reset_on_close(self.socket());
     }
 
     /// Whether the other side has presented a valid certificate.
-    pub fn is_certified(&self) -> bool {
+    pub(crate) fn is_certified(&self) -> bool {
         match self {
             Stream::Plain(_) => false,
             Stream::Accepted(stream) => stream.conn.peer_certificates().is_some(),
@@ -62,7 +62,7 @@ impl Stream {
 
     /// Whether the socket may have more data after a read that asked for `buffer` bytes and got `filled` bytes. On
     /// plain TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
-    pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
+    pub(crate) fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
     }
 
@@ -178,7 +178,7 @@ impl Part {
 /// A connection's unsent bytes. Short output is copied into one vector. Long or shared output is queued as a separate
 /// part, so that it is never copied.
 #[derive(Debug)]
-pub struct Output {
+pub(crate) struct Output {
     /// The parts that are sent before `bytes`, in order.
     earlier: VecDeque<Part>,
     /// The total length of the parts in `earlier`.
@@ -197,7 +197,7 @@ pub struct Output {
 impl Output {
     /// Creates an empty buffer. Whenever everything has been sent, the capacity is reduced to `idle_capacity` if it is
     /// larger.
-    pub fn with_idle_capacity(idle_capacity: usize) -> Output {
+    pub(crate) fn with_idle_capacity(idle_capacity: usize) -> Output {
         Output {
             earlier: VecDeque::new(),
             earlier_bytes: 0,
@@ -209,12 +209,12 @@ impl Output {
     }
 
     /// The underlying vector, to which new output is appended. It may begin with bytes that are already sent.
-    pub fn buffer_mut(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn buffer_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
     /// Appends bytes. Borrowed bytes are copied, and an owned vector is queued as it is.
-    pub fn append(&mut self, bytes: Cow<'_, [u8]>) {
+    pub(crate) fn append(&mut self, bytes: Cow<'_, [u8]>) {
         match bytes {
             Cow::Borrowed(bytes) => buffer::append(&mut self.bytes, bytes),
             Cow::Owned(long) => self.append_shared(Arc::new(long)),
@@ -238,12 +238,12 @@ impl Output {
 
     /// The number of bytes in memory, including those that were sent but not yet freed. For a buffer that is shared
     /// with other connections, only this connection's share counts.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.earlier_bytes + self.bytes.len() - self.others_bytes
     }
 
     /// The number of unsent bytes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.earlier_bytes + self.bytes.len() - self.sent
     }
 
@@ -253,7 +253,7 @@ impl Output {
         self.len().min(self.held_bytes())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -263,7 +263,7 @@ impl Output {
     /// # Errors
     ///
     /// If the connection is broken.
-    pub fn send(&mut self, to: &mut Stream) -> io::Result<bool> {
+    pub(crate) fn send(&mut self, to: &mut Stream) -> io::Result<bool> {
         while !self.is_empty() {
             if let Some(done) = self.earlier.pop_front_if(|part| part.bytes.len() == self.sent) {
                 (self.earlier_bytes, self.sent) = (self.earlier_bytes - done.bytes.len(), 0);

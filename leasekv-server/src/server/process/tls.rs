@@ -40,7 +40,7 @@ const ISSUER_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// A shared handle to the TLS configuration. Reloading the certificates affects all clones.
 #[derive(Clone, Debug)]
-pub struct Tls(Arc<Mutex<Configs>>);
+pub(crate) struct Tls(Arc<Mutex<Configs>>);
 
 /// The rustls configurations for incoming and outgoing connections.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ struct Configs {
 
 /// How a server uses its certificate. This decides which flaws of the certificate are errors.
 #[derive(Clone, Copy, Debug)]
-pub struct Usage<'a> {
+pub(crate) struct Usage<'a> {
     /// The "host:port" at which other members connect to this server.
     address: &'a str,
     has_peers: bool,
@@ -73,7 +73,7 @@ pub struct Usage<'a> {
 }
 
 impl Usage<'_> {
-    pub fn of(node: &Node) -> Usage<'_> {
+    pub(crate) fn of(node: &Node) -> Usage<'_> {
         let members = node.member.members();
         Usage {
             address: node.peers.own_address(),
@@ -256,7 +256,7 @@ impl Tls {
     /// # Errors
     ///
     /// An error message with the file that cannot be used.
-    pub fn read(files: &TlsFiles) -> Result<Tls, String> {
+    pub(crate) fn read(files: &TlsFiles) -> Result<Tls, String> {
         Tls::read_from(Source::Disk, files)
     }
 
@@ -305,7 +305,7 @@ impl Tls {
     /// # Errors
     ///
     /// If the server needs other members, and they would certainly refuse the certificate.
-    pub fn check_member(&self, usage: &Usage<'_>) -> Result<(), String> {
+    pub(crate) fn check_member(&self, usage: &Usage<'_>) -> Result<(), String> {
         let is_fatal = |flaw: &Flaw| usage.needs_peers && flaw.is_certain();
         self.configs().check(usage.address, is_fatal)
     }
@@ -316,7 +316,7 @@ impl Tls {
     /// # Errors
     ///
     /// If the members would refuse the certificate.
-    pub fn check_joiner(&self, address: &str) -> Result<(), String> {
+    pub(crate) fn check_joiner(&self, address: &str) -> Result<(), String> {
         let is_fatal = |flaw: &Flaw| flaw.is_certain() || matches!(flaw, Flaw::Name(_));
         self.configs().check(address, is_fatal)
     }
@@ -345,7 +345,7 @@ impl Tls {
     /// # Errors
     ///
     /// If rustls rejects the configuration.
-    pub fn accept(&self, socket: TcpStream) -> Result<Stream, rustls::Error> {
+    pub(crate) fn accept(&self, socket: TcpStream) -> Result<Stream, rustls::Error> {
         accept_with(Arc::clone(&self.configs().accepting), socket)
     }
 
@@ -360,7 +360,7 @@ impl Tls {
     /// # Errors
     ///
     /// If the host is neither a valid name nor an IP address, or no CA file is configured.
-    pub fn open(&self, socket: TcpStream, address: &str) -> Result<Stream, String> {
+    pub(crate) fn open(&self, socket: TcpStream, address: &str) -> Result<Stream, String> {
         let name = server_name(address)?;
         let opening = self.configs().opening.clone();
         let opening = opening.ok_or("--tls-ca is needed to verify the other members' certificates")?;
@@ -444,7 +444,7 @@ impl Configs {
 /// # Errors
 ///
 /// An error message: a file cannot be used, or the host is neither a valid name nor an IP address.
-pub fn connect_blocking(
+pub(crate) fn connect_blocking(
     files: &TlsFiles,
     socket: std::net::TcpStream,
     address: &str,

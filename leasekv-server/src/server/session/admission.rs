@@ -262,7 +262,7 @@ fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
 
 /// Whether a client's next request may be processed, regardless of its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub(crate) enum Admission {
     /// The request is parsed. It runs unless a check that depends on its command holds or refuses it.
     Run,
     /// The request stays unread for now, which applies backpressure to the client.
@@ -340,7 +340,7 @@ pub(super) fn admit(client: &Client, load: Load, server: &impl Facts, now: Time)
 }
 
 /// Whether a [paused](Connection::is_paused) client connection must stay paused.
-pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
+pub(crate) fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     let load = Load::of(connection, shared);
     connection.client().is_some_and(|client| admit(client, load, shared, now) == Admission::Wait)
 }

@@ -32,7 +32,7 @@ const IDLE_OUTPUT_CAPACITY: usize = 4 << 10;
 
 /// An incoming connection, from a Redis client, another member or an HTTP client.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// The connection's ID. It is reused only after more than eight billion further connections. The low bits are the
     /// connection's index in [`Connections`].
     pub id: u64,
@@ -73,7 +73,7 @@ pub struct Connection {
 
 /// The memory that the buffers of a client's connection use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BufferUsage {
+pub(crate) struct BufferUsage {
     /// The memory for what the client has sent, such as unprocessed input, queued MULTI commands and subscriptions.
     pub requests: usize,
     /// The memory for unsent replies, plus an estimate for the replies to requests that are not answered yet.
@@ -81,14 +81,14 @@ pub struct BufferUsage {
 }
 
 impl BufferUsage {
-    pub fn bytes(self) -> usize {
+    pub(crate) fn bytes(self) -> usize {
         self.requests + self.replies
     }
 }
 
 /// The kind of program that has opened a connection.
 #[derive(Debug)]
-pub enum Remote {
+pub(crate) enum Remote {
     /// The kind of connection is not known yet: no bytes have arrived, or only part of a member's handshake.
     Unknown {
         /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
@@ -103,7 +103,7 @@ pub enum Remote {
 
 impl Connection {
     /// The client's state, or `None` if this connection is not from a Redis client.
-    pub fn client(&self) -> Option<&Client> {
+    pub(crate) fn client(&self) -> Option<&Client> {
         match &self.remote {
             Remote::Client(client) => Some(client),
             _ => None,
@@ -118,7 +118,7 @@ impl Connection {
     }
 
     /// Whether the client has an unanswered blocking request.
-    pub fn is_blocking(&self) -> bool {
+    pub(crate) fn is_blocking(&self) -> bool {
         self.client().and_then(Client::blocking_bytes).is_some()
     }
 
@@ -128,7 +128,7 @@ impl Connection {
     }
 
     /// Whether all requests have a reply and all replies are sent.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         // With TLS, a stalled stream can still hold unsent bytes when `output` is empty.
         let is_sent = self.output.is_empty() && self.stuck_since.is_none();
         is_sent && self.client().is_none_or(Client::is_answered)
@@ -148,7 +148,7 @@ impl Connection {
 
     /// Writes the error replies for requests that were refused for lack of memory, but only once all earlier replies
     /// are sent. Returns whether there is any output to send, whether or not it contains refusals.
-    pub fn write_refusals(&mut self) -> bool {
+    pub(crate) fn write_refusals(&mut self) -> bool {
         if let Remote::Client(client) = &mut self.remote {
             client.write_refusals(&mut self.output);
         }
@@ -192,7 +192,7 @@ impl SlotUsage {
 /// All connections that clients and other members have opened. Each has an index, which is used again after the
 /// connection is closed. The struct also holds state that all connections share, such as the users and the monitors.
 #[derive(Debug, Default)]
-pub struct Connections {
+pub(crate) struct Connections {
     table: Vec<Option<Box<Connection>>>,
     free: Vec<usize>,
     /// The number of connections accepted since the server started, including closed ones.
@@ -211,7 +211,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub const MAX: usize = 1 << INDEX_BITS;
+    pub(crate) const MAX: usize = 1 << INDEX_BITS;
 
     /// Creates an empty table whose serial numbers start at a random value. An ID that a client got from another
     /// member, or before a restart, is then very unlikely to match a connection here, for example in `CLIENT KILL ID`.
@@ -220,7 +220,7 @@ impl Connections {
     }
 
     /// The index that the next connection gets.
-    pub fn next_index(&self) -> usize {
+    pub(crate) fn next_index(&self) -> usize {
         self.free.last().copied().unwrap_or(self.table.len())
     }
 
@@ -229,7 +229,7 @@ impl Connections {
     /// # Panics
     ///
     /// If there are already [`MAX`](Self::MAX) connections.
-    pub fn add(&mut self, from: SocketAddr, stream: Stream, remote: Remote, now: Time) {
+    pub(crate) fn add(&mut self, from: SocketAddr, stream: Stream, remote: Remote, now: Time) {
         let index = self.free.pop().unwrap_or(self.table.len());
         assert!(index < Self::MAX, "too many connections");
         self.total += 1;
@@ -259,39 +259,39 @@ impl Connections {
         }
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.table.len() - self.free.len()
     }
 
     /// Extracts the table index from a `Connection::id`.
-    pub fn index_of(id: u64) -> usize {
+    pub(crate) fn index_of(id: u64) -> usize {
         (id & (Self::MAX as u64 - 1)) as usize
     }
 
     /// The connection at an index. `None` if it is closed or [taken out](Self::take).
-    pub fn get(&self, index: usize) -> Option<&Connection> {
+    pub(crate) fn get(&self, index: usize) -> Option<&Connection> {
         self.table.get(index)?.as_deref()
     }
 
     /// Returns mutable access to the connection at an index. `None` if it is closed or [taken out](Self::take).
-    pub fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
+    pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
         self.table.get_mut(index)?.as_deref_mut()
     }
 
     /// Looks up a connection by its unique ID (`Connection::id`). Returns `None` if the connection has been closed.
-    pub fn by_id(&mut self, id: u64) -> Option<&mut Connection> {
+    pub(crate) fn by_id(&mut self, id: u64) -> Option<&mut Connection> {
         let found = self.get_mut(Self::index_of(id));
         found.filter(|connection| connection.id == id)
     }
 
     /// Moves a connection out of the table, so that the caller can modify it while accessing other connections. Its
     /// index stays reserved until the caller calls [`put_back`](Self::put_back) or [`remove`](Self::remove).
-    pub fn take(&mut self, index: usize) -> Option<Box<Connection>> {
+    pub(crate) fn take(&mut self, index: usize) -> Option<Box<Connection>> {
         self.table.get_mut(index)?.take()
     }
 
     /// Returns a connection to the table after `take`, and updates the total memory use of all clients.
-    pub fn put_back(&mut self, mut connection: Box<Connection>) {
+    pub(crate) fn put_back(&mut self, mut connection: Box<Connection>) {
         let (before, now) = (connection.measured_usage, connection.buffer_usage());
         self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
         self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
@@ -301,7 +301,7 @@ impl Connections {
     }
 
     /// Frees the index and the slot of a closed connection. Call this after `take`, instead of `put_back`.
-    pub fn remove(&mut self, connection: &Connection) {
+    pub(crate) fn remove(&mut self, connection: &Connection) {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
         self.slots.release(connection.id);
@@ -310,19 +310,19 @@ impl Connections {
     }
 
     /// Iterates mutably over the open connections. Skips any that a caller has borrowed with `take`.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         let entries = self.table.iter_mut().flatten();
         entries.map(|connection| &mut **connection)
     }
 
     /// Iterates over the open connections. Skips any that a caller has borrowed with `take`.
-    pub fn iter(&self) -> impl Iterator<Item = &Connection> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Connection> {
         self.table.iter().flatten().map(|connection| &**connection)
     }
 }
 
 /// Adds a connection to the `dirty` list, at most once. The event loop flushes or closes the connections on that list.
-pub fn mark_dirty(connection: &mut Connection, dirty: &mut Vec<usize>) {
+pub(crate) fn mark_dirty(connection: &mut Connection, dirty: &mut Vec<usize>) {
     if !std::mem::replace(&mut connection.is_dirty, true) {
         dirty.push(Connections::index_of(connection.id));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 const MAX_SAMPLES: usize = 160;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
+pub(crate) enum Event {
     /// From passing a write to the disk until it is durable.
     Sync,
     /// The execution of a command that Redis does not flag as `fast`.
@@ -21,7 +21,7 @@ pub enum Event {
 
 impl Event {
     /// The event's name in `LATENCY`. All names except `commit` are the same as in Redis.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Event::Sync => "aof-fsync-always",
             Event::Command => "command",
@@ -33,13 +33,13 @@ impl Event {
 
 /// The longest delay within one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub unix_seconds: u64,
     pub ms: u64,
 }
 
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     /// The most recent samples, oldest first.
     pub samples: VecDeque<Sample>,
     /// The longest delay, including those that are no longer in `samples`.
@@ -47,7 +47,7 @@ pub struct History {
 }
 
 #[derive(Debug, Default)]
-pub struct Delays {
+pub(crate) struct Delays {
     /// The shortest delay that is recorded; 0 disables the monitor.
     pub threshold_ms: u64,
     pub events: BTreeMap<Event, History>,
@@ -56,7 +56,7 @@ pub struct Delays {
 impl Delays {
     /// Records a delay if it reaches the threshold. `unix_seconds` is called only in that case, which saves reading the
     /// clock.
-    pub fn note(&mut self, event: Event, delay: Duration, unix_seconds: impl FnOnce() -> u64) {
+    pub(crate) fn note(&mut self, event: Event, delay: Duration, unix_seconds: impl FnOnce() -> u64) {
         if self.threshold_ms == 0 || delay < Duration::from_millis(self.threshold_ms) {
             return;
         }

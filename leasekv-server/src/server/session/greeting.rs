@@ -38,7 +38,7 @@ use leasekv::consensus::Time;
 use leasekv::id::Id;
 
 /// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
-pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+pub(crate) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Counts and logs a connection that is rejected with [`TOO_MANY`]. Client libraries compare the whole error text, so
 /// the value of the limit appears only in the log.
@@ -65,7 +65,12 @@ pub(crate) fn note_if_damaged(problem: &str, connection: &Connection, shared: &m
 /// # Errors
 ///
 /// If the bytes begin like a member's handshake, but the rest is invalid.
-pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> Result<usize, String> {
+pub(crate) fn identify(
+    connection: &mut Connection,
+    bytes: &[u8],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<usize, String> {
     let Some(first) = bytes.first() else {
         return Ok(0);
     };

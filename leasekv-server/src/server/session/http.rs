@@ -12,7 +12,7 @@ type Response = (&'static str, String);
 
 /// Answers the HTTP request at the beginning of `bytes`. Returns `true` if a response was written; the connection must
 /// then be closed. Returns `false` if the headers are not complete yet.
-pub fn answer(bytes: &[u8], shared: &Shared, links: &Links, to: &mut Vec<u8>) -> bool {
+pub(crate) fn answer(bytes: &[u8], shared: &Shared, links: &Links, to: &mut Vec<u8>) -> bool {
     respond(bytes, |path| page(path, shared, links), to)
 }
 

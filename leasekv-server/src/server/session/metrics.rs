@@ -30,7 +30,7 @@ type ByMember = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
 /// The connection and traffic counters that `INFO` shows, and `CONFIG RESETSTAT` resets. The keyspace has a separate
 /// type of the same name for the per-command statistics.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Statistics {
+pub(crate) struct Statistics {
     pub connections: u64,
     pub commands: u64,
     pub rejected_connections: u64,
@@ -52,7 +52,7 @@ impl Statistics {
 
 /// How far a follower is behind its leader.
 #[derive(Clone, Copy, Debug)]
-pub struct Lag {
+pub(crate) struct Lag {
     pub member: Id,
     /// The number of committed entries that the follower has not acknowledged.
     pub entries: u64,
@@ -61,7 +61,7 @@ pub struct Lag {
 }
 
 /// The lag of each other member. Empty unless this member is the leader.
-pub fn follower_lags(node: &Node) -> Vec<Lag> {
+pub(crate) fn follower_lags(node: &Node) -> Vec<Lag> {
     let (consensus, now) = (node.member.consensus(), node.now());
     let log = consensus.log();
     let lags = consensus.match_indices().map(|(member, matched)| {
@@ -73,7 +73,7 @@ pub fn follower_lags(node: &Node) -> Vec<Lag> {
 }
 
 /// The numbers of voters and of learners, as far as this member knows.
-pub fn voters_and_learners(node: &Node) -> (usize, usize) {
+pub(crate) fn voters_and_learners(node: &Node) -> (usize, usize) {
     let members = node.member.members();
     let all = members.peers().iter().copied().chain([members.own_id()]);
     let learners = all.filter(|id| members.contains(*id) && !members.is_voter(*id));
@@ -83,7 +83,7 @@ pub fn voters_and_learners(node: &Node) -> (usize, usize) {
 /// The server's counters and latency histograms since startup, and the other state that `/metrics` and `INFO` report,
 /// such as the TLS certificate and failed reloads.
 #[derive(Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     /// The number of requests from clients.
     pub commands: u64,
     /// The connections that were refused because there were too many.
@@ -149,7 +149,7 @@ impl Default for Metrics {
 
 impl Metrics {
     /// The counters since the start, or since they were reset.
-    pub fn statistics(&self, connections: &Connections) -> Statistics {
+    pub(crate) fn statistics(&self, connections: &Connections) -> Statistics {
         self.totals(connections).since(self.at_reset.get())
     }
 
@@ -159,28 +159,28 @@ impl Metrics {
     }
 
     /// Samples the counters for [`recent`](Self::recent). Call this about once a second.
-    pub fn note_tick(&mut self, connections: &Connections, now: Time) {
+    pub(crate) fn note_tick(&mut self, connections: &Connections, now: Time) {
         self.at_ticks = [self.at_ticks[1], (now, self.totals(connections))];
     }
 
     /// Returns how much the counters have grown in the last one to two seconds, and the exact length of that interval.
-    pub fn recent(&self, connections: &Connections, now: Time) -> (Statistics, Duration) {
+    pub(crate) fn recent(&self, connections: &Connections, now: Time) -> (Statistics, Duration) {
         let (at, totals) = self.at_ticks[0];
         (self.totals(connections).since(totals), now.since(at))
     }
 
     /// The number of keys that have expired since startup, or since the last `CONFIG RESETSTAT`.
-    pub fn expired_keys(&self, node: &Node) -> u64 {
+    pub(crate) fn expired_keys(&self, node: &Node) -> u64 {
         node.member.keyspace().expired_keys().saturating_sub(self.expired_at_reset.get())
     }
 
     /// Records a delay for `LATENCY`.
-    pub fn note_delay(&self, event: Event, delay: Duration) {
+    pub(crate) fn note_delay(&self, event: Event, delay: Duration) {
         self.delays.borrow_mut().note(event, delay, || machine::unix_time().as_secs());
     }
 
     /// Runs `CONFIG RESETSTAT`.
-    pub fn reset_all(&self, node: &Node, connections: &Connections) {
+    pub(crate) fn reset_all(&self, node: &Node, connections: &Connections) {
         let keyspace = node.member.keyspace();
         self.reset_statistics(connections);
         self.expired_at_reset.set(keyspace.expired_keys());
@@ -189,12 +189,12 @@ impl Metrics {
     }
 
     /// Resets the [`statistics`](Self::statistics) to zero.
-    pub fn reset_statistics(&self, connections: &Connections) {
+    pub(crate) fn reset_statistics(&self, connections: &Connections) {
         self.at_reset.set(self.totals(connections));
     }
 
     /// Records the time from a request to its reply.
-    pub fn note_answer(&self, is_write: bool, latency: Duration) {
+    pub(crate) fn note_answer(&self, is_write: bool, latency: Duration) {
         let histogram = match is_write {
             true => &self.writes,
             false => &self.reads,
@@ -203,7 +203,7 @@ impl Metrics {
     }
 
     /// Records how long a disk write took to become durable.
-    pub fn note_sync(&self, latency: Duration) {
+    pub(crate) fn note_sync(&self, latency: Duration) {
         self.syncs.observe(latency.as_secs_f64());
         self.note_delay(Event::Sync, latency);
     }
@@ -215,7 +215,7 @@ impl Metrics {
     }
 
     /// Returns all metrics in the text format of Prometheus.
-    pub fn text(&self, node: &Node, connections: &Connections, links: &Links) -> String {
+    pub(crate) fn text(&self, node: &Node, connections: &Connections, links: &Links) -> String {
         let mut registry = Registry::with_prefix("leasekv");
         for (name, help, value) in self.gauges(node, connections, links) {
             registry.register(name, help, ConstGauge::new(value));

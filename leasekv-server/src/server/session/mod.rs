@@ -24,19 +24,19 @@
 //! The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 
 mod admission;
-pub mod client;
+pub(crate) mod client;
 mod closings;
-pub mod commands;
-pub mod connections;
-pub mod delays;
+pub(crate) mod commands;
+pub(crate) mod connections;
+pub(crate) mod delays;
 mod facts;
-pub mod greeting;
-pub mod http;
+pub(crate) mod greeting;
+pub(crate) mod http;
 mod look_ahead;
-pub mod metrics;
+pub(crate) mod metrics;
 mod monitors;
-pub mod serving;
+pub(crate) mod serving;
 mod shared;
 pub(crate) mod slots;
 
-pub use shared::Shared;
+pub(crate) use shared::Shared;

@@ -33,9 +33,8 @@ use crate::redis::{self, Error, Kind, Limits};
 use crate::server::process::system;
 use leasekv::consensus::Time;
 
-pub use super::admission::{Admission, must_wait};
+pub(crate) use super::admission::{Admission, must_wait};
 pub(crate) use super::admission::{exceeds_reply_share, may_resume};
-pub use super::commands::submitting::refusal;
 
 /// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
@@ -53,7 +52,7 @@ const LONG_READ_BYTES: usize = 4 << 10;
 /// # Panics
 ///
 /// If the connection is not a client's.
-pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
+pub(crate) fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
     let others_bytes = shared.connections.buffer_usage.replies - connection.measured_usage.replies;
     let Connection { remote: Remote::Client(client), output, stream, .. } = connection else {
         panic!("only clients make requests");

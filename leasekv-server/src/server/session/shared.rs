@@ -12,7 +12,7 @@ use crate::server::process::node::Node;
 
 /// State shared by all connections.
 #[derive(Debug)]
-pub struct Shared {
+pub(crate) struct Shared {
     /// The validated options from the command line and the config file.
     pub settings: Settings,
     /// This server's Raft node, including its storage.
@@ -35,7 +35,7 @@ impl Shared {
     }
 
     /// This member's command statistics.
-    pub fn statistics(&self) -> &Statistics {
+    pub(crate) fn statistics(&self) -> &Statistics {
         self.keyspace().statistics()
     }
 

@@ -29,7 +29,7 @@ use leasekv::id::Id;
 use leasekv::stored::opening::{self, LOG_BYTES, RecoveryOptions};
 
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub id: Id,
     pub cluster: u128,
     /// The seed for hashing keys, derived from the IDs of the cluster's initial members.
@@ -41,7 +41,7 @@ pub struct Identity {
 }
 
 /// Whether the data directory belongs to a member already.
-pub fn exists(settings: &Settings) -> bool {
+pub(crate) fn exists(settings: &Settings) -> bool {
     settings.data.join("header").exists()
 }
 
@@ -177,7 +177,7 @@ impl Identity {
     /// # Errors
     ///
     /// An error message: the directory's header cannot be read.
-    pub fn read(settings: &Settings) -> Result<Identity, String> {
+    pub(crate) fn read(settings: &Settings) -> Result<Identity, String> {
         Ok(Identity::of(settings)?)
     }
 
@@ -212,7 +212,7 @@ impl Identity {
     /// # Errors
     ///
     /// An error message: the directory belongs to a cluster of other members.
-    pub fn check_initial_members(
+    pub(crate) fn check_initial_members(
         &self,
         settings: &Settings,
         member: &Member,
@@ -265,13 +265,13 @@ impl Identity {
 
     /// Whether the cluster was created with `id` as its only member. The seed for hashing keys is derived from the
     /// initial members' IDs, so this compares it with the seed that `id` alone would give.
-    pub fn is_only_initial_member(&self, id: Id) -> bool {
+    pub(crate) fn is_only_initial_member(&self, id: Id) -> bool {
         opening::directory_owner(id, &[]).cluster as u64 == self.seed
     }
 
     /// Returns what is needed to open the data directory: the identity that its header must contain, the initial
     /// members and an empty keyspace.
-    pub fn starting(&self) -> RecoveryOptions<Keyspace> {
+    pub(crate) fn starting(&self) -> RecoveryOptions<Keyspace> {
         RecoveryOptions {
             owner: DirectoryOwner { cluster: self.cluster, replica: self.id, seed: Some(self.seed) },
             members: member::initial_members(self.id, &self.initial_members),

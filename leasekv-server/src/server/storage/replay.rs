@@ -9,8 +9,8 @@
 //! | [`marker`] | records which entry is being replayed, so that the next process can report it |
 //! | [`skipping`] | `--skip-entry`: finds the entries, and describes them |
 
-pub mod marker;
-pub mod skipping;
+pub(crate) mod marker;
+pub(crate) mod skipping;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

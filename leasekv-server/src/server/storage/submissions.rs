@@ -10,7 +10,7 @@ use leasekv::consensus::Time;
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(pub(crate) u64);
+pub(crate) struct Ticket(pub(crate) u64);
 
 impl Ticket {
     /// Whether this submission is durable, given that the disk thread has `reported` that all tickets up to this number

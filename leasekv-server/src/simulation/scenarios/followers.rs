@@ -63,7 +63,8 @@ fn other_waits_take_no_further_round_trip() {
 #[test]
 fn subscribers_count_until_their_member_must_have_closed_them() {
     // Each fault comes with whether the subscriber's connection outlasts it.
-    let faults: [(fn(&mut Cluster, usize), bool); 4] = [
+    type Fault = fn(&mut Cluster, usize);
+    let faults: [(Fault, bool); 4] = [
         (|cluster, index| cluster.freeze(index, 3_900 * SECOND / 1_000), true),
         (Cluster::break_connections, true),
         (Cluster::cut_off, false),

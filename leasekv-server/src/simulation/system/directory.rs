@@ -20,7 +20,7 @@ use leasekv::machine::disk::DiskOp;
 use leasekv::stored::codec;
 
 #[derive(Debug)]
-pub struct Directory {
+pub(crate) struct Directory {
     pub(crate) metadata: Metadata,
     pub(crate) marker: Option<Marker>,
     pub(crate) sync_latencies: Vec<Duration>,

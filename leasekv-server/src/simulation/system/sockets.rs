@@ -18,7 +18,7 @@ fn host() -> usize {
 }
 
 #[derive(Debug)]
-pub struct TcpStream(SocketId);
+pub(crate) struct TcpStream(SocketId);
 
 impl TcpStream {
     pub(crate) fn connect(to: SocketAddr) -> io::Result<TcpStream> {
@@ -233,7 +233,7 @@ impl Poll {
 }
 
 #[derive(Debug)]
-pub struct Registry;
+pub(crate) struct Registry;
 
 impl Registry {
     pub(crate) fn try_clone(&self) -> io::Result<Registry> {
@@ -259,7 +259,7 @@ impl Registry {
 }
 
 #[derive(Clone, Debug)]
-pub struct Waker {
+pub(crate) struct Waker {
     host: usize,
     token: Token,
 }

@@ -33,7 +33,7 @@ const MAX_KEY_BYTES: usize = 1_000;
 ///
 /// An error message: `since` or `until` is invalid, the directory cannot be read, or `to` cannot be written. A broken
 /// pipe, as with `| head`, is not an error.
-pub fn list_writes(
+pub(crate) fn list_writes(
     settings: &Settings,
     since: Option<&str>,
     until: Option<&str>,

@@ -70,7 +70,7 @@ mod mirror;
 mod open_value;
 mod operator;
 mod options;
-pub mod origin;
+pub(crate) mod origin;
 mod ownership;
 mod pace;
 mod plain;
@@ -96,14 +96,14 @@ use eviction::SuspectedLoss;
 use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
-pub use options::Options;
+pub(crate) use options::Options;
 use origin::Origin;
 use report::Report;
-pub use restoring::BackupFile;
+pub(crate) use restoring::BackupFile;
 use restoring::restore;
 use selection::NOTHING_SELECTED;
 use source::Source;
-pub use target::Destination;
+pub(crate) use target::Destination;
 use tracking::Tracking;
 use writer::Writer;
 
@@ -113,7 +113,11 @@ use writer::Writer;
 /// # Errors
 ///
 /// An error message, if an option or a file cannot be used.
-pub fn run(source: &str, options: &Options, destination: &Destination) -> Result<Result<String, String>, String> {
+pub(crate) fn run(
+    source: &str,
+    options: &Options,
+    destination: &Destination,
+) -> Result<Result<String, String>, String> {
     Ok(match Origin::read(source, options)? {
         Some(origin) => from_server(&origin, destination),
         None => {
@@ -130,7 +134,7 @@ pub fn run(source: &str, options: &Options, destination: &Destination) -> Result
 ///
 /// An error message: a side fails, the target has other data, a key was not carried over, the sides differ, or the
 /// options select none of the source's keys.
-pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
+pub(crate) fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
     copy(origin, destination).map_err(|error| error.problem)
 }
 

@@ -5,7 +5,7 @@ use clap::Args;
 use super::selection::Selection;
 
 #[derive(Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Copy a source that is in use, and keep copying its changes until you press Enter or send SIGUSR1
     #[arg(long, overrides_with = "follow")]
     pub(super) follow: bool,

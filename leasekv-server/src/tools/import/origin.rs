@@ -19,7 +19,7 @@ pub(super) const PASSWORD_VARIABLE: &str = "LEASEKV_SOURCE_PASSWORD";
 
 /// The source of an import from a running server, and which of its keys are copied.
 #[derive(Debug)]
-pub struct Origin {
+pub(crate) struct Origin {
     pub(super) url: Url,
     /// Present for `rediss://`.
     pub(super) tls: Option<Arc<ClientConfig>>,
@@ -34,7 +34,7 @@ impl Origin {
     /// # Errors
     ///
     /// An error message without the URL, which may contain a password.
-    pub fn read(source: &str, options: &Options) -> Result<Option<Origin>, String> {
+    pub(crate) fn read(source: &str, options: &Options) -> Result<Option<Origin>, String> {
         if !source.contains("://") && Path::new(source).exists() || source == "-" {
             return match options.first_for_url() {
                 Some(name) => Err(format!("--{name} works only with a URL, not with a file")),

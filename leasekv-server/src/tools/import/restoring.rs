@@ -28,7 +28,7 @@ const MAX_PASSES: usize = 5;
 
 /// An open backup. It is a regular file, so it can be read twice.
 #[derive(Debug)]
-pub struct BackupFile {
+pub(crate) struct BackupFile {
     file: File,
     shown: String,
 }
@@ -39,7 +39,7 @@ impl BackupFile {
     /// # Errors
     ///
     /// An error message, if the file cannot be opened or copied.
-    pub fn open(path: &str) -> Result<BackupFile, String> {
+    pub(crate) fn open(path: &str) -> Result<BackupFile, String> {
         let shown = if path == "-" { "the standard input" } else { path }.to_owned();
         Ok(BackupFile { file: open(path).map_err(|error| format!("{shown}: {error}"))?, shown })
     }

@@ -21,7 +21,7 @@ const MIN_LOG_VERSION: u32 = 8;
 
 /// The cluster that gets the keys.
 #[derive(Debug)]
-pub struct Destination {
+pub(crate) struct Destination {
     /// The addresses of any of its members.
     pub at: Vec<String>,
     /// Its password and its TLS files.

@@ -15,7 +15,7 @@ use crate::server::process::bootstrap_risk;
 /// # Errors
 ///
 /// An error message: a member refuses, or `timeout` has passed.
-pub fn submit(
+pub(crate) fn submit(
     at: Vec<String>,
     request: &[&str],
     settings: &Settings,

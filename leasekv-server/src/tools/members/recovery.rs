@@ -46,7 +46,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// If the directory has no data, is in use by a server, or cannot be read or written. Also if an entry cannot be
 /// skipped, or if a former member is reachable and `--force` is not given.
-pub fn recover(settings: &Settings) -> Result<String, String> {
+pub(crate) fn recover(settings: &Settings) -> Result<String, String> {
     let no_data = || format!("--data {}: there is no data in this directory", settings.data.display());
     if !identity::exists(settings) {
         return Err(identity::with_rescue_advice(&no_data(), &settings.data));

@@ -39,7 +39,7 @@ const MAX_REPLY_BYTES: usize = 32 << 20;
 
 /// The result of a comparison.
 #[derive(Debug)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     /// The report for the operator.
     pub text: String,
     /// Whether all members were compared, and have the same keys.
@@ -61,7 +61,7 @@ type Answer = Result<String, Unanswered>;
 /// # Errors
 ///
 /// An error message: there are two clusters, or no checkpoint could be logged within `timeout`.
-pub fn verify(
+pub(crate) fn verify(
     at: Vec<String>,
     settings: &Settings,
     timeout: Duration,

@@ -19,11 +19,11 @@ use serde::Serialize;
 
 use leasekv::text::printable;
 
-pub use polling::ask;
+pub(crate) use polling::ask;
 
 /// The state of a cluster and of its members.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     verdict: Verdict,
     reason: String,
     #[serde(rename = "members")]
@@ -70,11 +70,11 @@ struct Row {
 }
 
 impl Report {
-    pub fn exit_status(&self) -> u8 {
+    pub(crate) fn exit_status(&self) -> u8 {
         self.verdict as u8
     }
 
-    pub fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         let width = self.rows.iter().map(|row| row.address.len()).fold(7, usize::max).min(256);
         let mut text = format!("ID    {:width$}  ROLE      VERSION  LAG      PROBLEM\n", "ADDRESS");
         for row in &self.rows {
@@ -94,7 +94,7 @@ impl Report {
         format!("{text}{}: {}\n", <&str>::from(self.verdict), printable(&self.reason))
     }
 
-    pub fn json(&self) -> String {
+    pub(crate) fn json(&self) -> String {
         serde_json::to_string(self).expect("a report has only texts and numbers") + "\n"
     }
 }

@@ -31,7 +31,7 @@ const QUICK_COMMIT_MS: u64 = 100;
 /// # Errors
 ///
 /// If all servers that reply refuse the request, as for a wrong password, or if no thread can be started.
-pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Report, String> {
+pub(crate) fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Report, String> {
     let began = Instant::now();
     let (sender, results) = sync_channel(MAX_ADDRESSES);
     let (mut answers, mut answered_at) = (Answers::new(), BTreeMap::new());

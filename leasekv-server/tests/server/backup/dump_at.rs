@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::child;
-use crate::client::{Client, Value, assert_matches, request};
+use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operator::run_with_status;
 

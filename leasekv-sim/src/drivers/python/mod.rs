@@ -35,5 +35,5 @@ mod process;
 mod raw_output;
 mod recorder;
 mod replay;
-pub mod run;
-pub mod timings;
+pub(crate) mod run;
+pub(crate) mod timings;

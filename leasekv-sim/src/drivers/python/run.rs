@@ -59,7 +59,7 @@ const AFTER_HANG: Duration = Duration::from_millis(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
-pub struct RunSpec<'o> {
+pub(crate) struct RunSpec<'o> {
     pub program: &'o Path,
     pub config: Arc<Config>,
     pub seed: u64,
@@ -70,19 +70,6 @@ pub struct RunSpec<'o> {
     /// Whether to show the simulator's own log lines.
     pub show_notes: bool,
     pub show_output: bool,
-}
-
-/// Runs one simulation. Returns its report, and its recording if that was requested. If the simulator is asked to stop,
-/// this returns early with an incomplete report.
-///
-/// # Errors
-///
-/// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
-pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), String> {
-    match play(spec, Look::Places, context) {
-        Ok(played) => Ok((played.report, played.recording)),
-        Err(Error::Refused(why) | Error::NoBreak(why)) => Err(why),
-    }
 }
 
 /// Why a run has no report. Each text is one line.
@@ -111,7 +98,13 @@ pub(crate) enum Look {
     Break(Breakpoint),
 }
 
-/// Like [`run`], and also returns what was seen inside the replicas.
+/// Runs one simulation. Returns its report, and its recording if that was requested. If the simulator is asked to stop,
+/// this returns early with an incomplete report.
+/// It also returns what was seen inside the replicas.
+///
+/// # Errors
+///
+/// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
 pub(crate) fn play(spec: &RunSpec<'_>, look: Look, context: &mut RunContext<'_>) -> Result<Played, Error> {
     let console = match look {
         Look::Break(breakpoint) => Some(Console::new(breakpoint, context).map_err(|error| error.to_string())?),

@@ -20,7 +20,7 @@ const WAKE_UP_OVERLOADED: Span = span(200, 8_000);
 
 /// The load on the simulated machine, which determines how fast replicas run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MachineLoad {
+pub(crate) enum MachineLoad {
     /// An ordinary computer that has nothing else to do.
     Idle,
     /// A busy machine, on which processes are slow and sometimes stall.

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 
 use super::directories::Directories;
 use super::reading::Reader;
-pub use super::replica_process::ExitEvent;
+pub(crate) use super::replica_process::ExitEvent;
 use super::replica_process::{DRAIN_TIMEOUT, GRACE_PERIOD, ReplicaProcess};
 use super::strays::{self, ProcessTag};
 use super::watchdog::Watchdog;
@@ -23,7 +23,7 @@ use leasekv::course::{logging, state};
 use leasekv::id::Id;
 
 /// When the simulator's executable is started with this name as `argv[0]`, it runs as the built-in leasekv replica.
-pub const BUILT_IN_REPLICA: &str = "leasekv";
+pub(crate) const BUILT_IN_REPLICA: &str = "leasekv";
 
 /// The polling interval while the simulator waits for a replica to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -45,7 +45,7 @@ pub(crate) fn is_leasekv(program: &Path) -> bool {
 
 /// The arguments with which a replica is started, and restarted.
 #[derive(Clone, Debug)]
-pub struct Arguments {
+pub(crate) struct Arguments {
     pub program: PathBuf,
     /// The port of the simulator's socket for this replica.
     pub port: u16,
@@ -56,7 +56,7 @@ pub struct Arguments {
 
 /// The processes of a run's replicas.
 #[derive(Debug)]
-pub struct Children<'w> {
+pub(crate) struct Children<'w> {
     watchdog: &'w Watchdog,
     /// A unique tag for this run. Every process has it in its environment, so leftovers can be found and killed.
     tag: ProcessTag,
@@ -78,7 +78,7 @@ struct Replica {
 
 /// Where the replicas' data directories are created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DirectoryMode<'p> {
+pub(crate) enum DirectoryMode<'p> {
     /// The replicas have no directories.
     Nowhere,
     /// Temporary directories, which are removed after the run.
@@ -93,7 +93,7 @@ impl<'w> Children<'w> {
     /// # Errors
     ///
     /// If the directories cannot be created. The error names the path.
-    pub fn new(watchdog: &'w Watchdog, mode: DirectoryMode<'_>) -> io::Result<Self> {
+    pub(crate) fn new(watchdog: &'w Watchdog, mode: DirectoryMode<'_>) -> io::Result<Self> {
         let tag = watchdog.next_run_tag();
         let directories = match mode {
             DirectoryMode::Nowhere => None,
@@ -109,7 +109,7 @@ impl<'w> Children<'w> {
     /// # Errors
     ///
     /// If the program cannot be started.
-    pub fn start(&mut self, arguments: Arguments, reader: Reader) -> io::Result<u32> {
+    pub(crate) fn start(&mut self, arguments: Arguments, reader: Reader) -> io::Result<u32> {
         let directory = self.directories.as_ref();
         let directory = directory.map(|all| all.create_empty(arguments.id)).transpose()?;
         let command = command(&arguments, &reader, directory.as_deref());
@@ -126,7 +126,7 @@ impl<'w> Children<'w> {
     /// # Errors
     ///
     /// If the directory cannot be emptied, or the program cannot be started.
-    pub fn restart(&mut self, replica: usize, wiped: bool) -> io::Result<u32> {
+    pub(crate) fn restart(&mut self, replica: usize, wiped: bool) -> io::Result<u32> {
         let one = &mut self.replicas[replica];
         assert!(one.process.has_exited(), "a replica has one process at a time");
         if let Some(all) = self.directories.as_ref().filter(|_| wiped) {
@@ -150,26 +150,26 @@ impl<'w> Children<'w> {
 
     /// Sends SIGTERM to a replica's processes, and later SIGKILL if necessary. Does nothing if the replica has already
     /// died, so that its death is still reported as a crash.
-    pub fn terminate(&mut self, replica: usize, now: Instant) {
+    pub(crate) fn terminate(&mut self, replica: usize, now: Instant) {
         self.replicas[replica].process.terminate_all(now);
     }
 
     /// Sends SIGKILL to a replica's processes. Does nothing if the replica has already died, so that its death is still
     /// reported as a crash.
-    pub fn kill(&mut self, replica: usize) {
+    pub(crate) fn kill(&mut self, replica: usize) {
         self.replicas[replica].process.kill();
     }
 
     /// Whether the replica's process and all its subprocesses have exited.
-    pub fn has_exited(&self, replica: usize) -> bool {
+    pub(crate) fn has_exited(&self, replica: usize) -> bool {
         self.replicas[replica].process.has_exited()
     }
 
-    pub fn pause(&self, replica: usize) {
+    pub(crate) fn pause(&self, replica: usize) {
         self.signal_running(replica, Signal::STOP);
     }
 
-    pub fn resume(&self, replica: usize) {
+    pub(crate) fn resume(&self, replica: usize) {
         self.signal_running(replica, Signal::CONT);
     }
 
@@ -181,7 +181,7 @@ impl<'w> Children<'w> {
     }
 
     /// Polls all processes. Returns the new exit events, each with the replica's index.
-    pub fn poll(&mut self, now: Instant) -> Vec<(usize, ExitEvent)> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Vec<(usize, ExitEvent)> {
         let mut endings = Vec::new();
         for (index, replica) in self.replicas.iter_mut().enumerate() {
             let learnt = replica.process.poll(now, self.watchdog);
@@ -192,14 +192,14 @@ impl<'w> Children<'w> {
 
     /// The time until the caller should poll the processes again with [`Children::poll`]. `None` if no replica is
     /// in the middle of exiting: the caller can then just wait for SIGCHLD.
-    pub fn next_poll_in(&self) -> Option<Duration> {
+    pub(crate) fn next_poll_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
         all.any(|replica| !(replica.process.is_running() || replica.process.has_exited())).then_some(POLL_INTERVAL)
     }
 
     /// Ends all replicas: sends SIGTERM, and SIGKILL after half a second at most. Returns the exit events of replicas
     /// that had already died by themselves.
-    pub fn stop_all(&mut self) -> Vec<(usize, ExitEvent)> {
+    pub(crate) fn stop_all(&mut self) -> Vec<(usize, ExitEvent)> {
         let begin = Instant::now();
         // Poll before sending any signal, to find the replicas that have died by themselves.
         let mut endings = self.poll(begin);

@@ -9,7 +9,7 @@ const MAX_HELD: usize = 100_000;
 
 /// Delayed items, ordered by the time at which they are due.
 #[derive(Debug)]
-pub struct Delayed<T> {
+pub(crate) struct Delayed<T> {
     held: BinaryHeap<Reverse<Held<T>>>,
     /// A sequence number for the next item, so that items due at the same time keep their order.
     count: u64,
@@ -22,12 +22,12 @@ struct Held<T> {
 }
 
 impl<T> Delayed<T> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Delayed { held: BinaryHeap::new(), count: 0 }
     }
 
     /// Holds an item back until `due`.
-    pub fn hold(&mut self, due: Duration, what: T) {
+    pub(crate) fn hold(&mut self, due: Duration, what: T) {
         if self.held.len() < MAX_HELD {
             self.count += 1;
             let due = (due, self.count);
@@ -36,12 +36,12 @@ impl<T> Delayed<T> {
     }
 
     /// Returns the time at which the next item is due, if there is one.
-    pub fn next_due(&self) -> Option<Duration> {
+    pub(crate) fn next_due(&self) -> Option<Duration> {
         self.held.peek().map(|Reverse(held)| held.due.0)
     }
 
     /// Removes and returns the next item that is due at `now`.
-    pub fn take_due(&mut self, now: Duration) -> Option<T> {
+    pub(crate) fn take_due(&mut self, now: Duration) -> Option<T> {
         self.next_due().filter(|due| *due <= now)?;
         self.held.pop().map(|Reverse(held)| held.what)
     }

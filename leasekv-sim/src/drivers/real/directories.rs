@@ -14,7 +14,7 @@ use leasekv::id::Id;
 
 /// The directories of a run's replicas.
 #[derive(Debug)]
-pub struct Directories {
+pub(crate) struct Directories {
     /// The directory that contains the directories of all replicas.
     parent: PathBuf,
     are_kept: bool,
@@ -26,7 +26,7 @@ impl Directories {
     /// # Errors
     ///
     /// If the directory cannot be created. The error names it.
-    pub fn temporary(simulator: &ProcessTag, run: &ProcessTag) -> io::Result<Directories> {
+    pub(crate) fn temporary(simulator: &ProcessTag, run: &ProcessTag) -> io::Result<Directories> {
         let outer = temporary_root(simulator);
         match create_private(&outer) {
             // `AlreadyExists` is fine: all runs of this simulator share the directory.
@@ -42,7 +42,7 @@ impl Directories {
     ///
     /// If `parent` cannot be created or already exists. An existing directory may hold old data, which the replicas
     /// would mistake for their own.
-    pub fn kept(parent: &Path) -> io::Result<Directories> {
+    pub(crate) fn kept(parent: &Path) -> io::Result<Directories> {
         if let Some(outer) = parent.parent() {
             fs::create_dir_all(outer).map_err(|error| error_with_path(outer, &error))?;
         }
@@ -63,12 +63,12 @@ impl Directories {
     }
 
     /// The directory that contains the directories of all replicas.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.parent
     }
 
     /// Returns the path of a replica's directory.
-    pub fn of(&self, replica: Id) -> PathBuf {
+    pub(crate) fn of(&self, replica: Id) -> PathBuf {
         self.parent.join(replica.to_string())
     }
 
@@ -77,7 +77,7 @@ impl Directories {
     /// # Errors
     ///
     /// If the file system reports an error. The error names the directory.
-    pub fn create_empty(&self, replica: Id) -> io::Result<PathBuf> {
+    pub(crate) fn create_empty(&self, replica: Id) -> io::Result<PathBuf> {
         let path = self.of(replica);
         match fs::remove_dir_all(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -100,7 +100,7 @@ impl Drop for Directories {
 }
 
 /// Returns the parent of all temporary directories of the simulator process identified by `simulator`.
-pub fn temporary_root(simulator: &ProcessTag) -> PathBuf {
+pub(crate) fn temporary_root(simulator: &ProcessTag) -> PathBuf {
     std::env::temp_dir().join(format!("leasekv-{simulator}"))
 }
 

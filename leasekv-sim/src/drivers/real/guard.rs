@@ -20,7 +20,7 @@ use super::watchdog::{Operation, encode};
 ///
 /// On Linux, the child is also killed when the thread that spawned it exits. So that thread must live as long as the
 /// child is needed.
-pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
+pub(crate) fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
     let simulator = getpid();
     let prepare = move || -> io::Result<()> {
         #[cfg(target_os = "linux")]

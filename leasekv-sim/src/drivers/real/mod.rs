@@ -24,17 +24,17 @@
 //!
 //! This module must never leave a process behind.
 
-pub mod children;
-pub mod delayed;
-pub mod directories;
-pub mod guard;
+pub(crate) mod children;
+pub(crate) mod delayed;
+pub(crate) mod directories;
+pub(crate) mod guard;
 mod load_monitor;
 pub(super) mod printed;
-pub mod processes;
-pub mod reading;
-pub mod replica_process;
-pub mod signals;
+pub(crate) mod processes;
+pub(crate) mod reading;
+pub(crate) mod replica_process;
+pub(crate) mod signals;
 mod sockets;
 pub(super) mod state_lines;
-pub mod strays;
-pub mod watchdog;
+pub(crate) mod strays;
+pub(crate) mod watchdog;

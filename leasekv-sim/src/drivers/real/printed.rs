@@ -28,7 +28,7 @@ pub(in crate::drivers) struct Outputs {
 
 /// The destination of one replica's output. Two threads use it, one for stdout and one for stderr.
 #[derive(Clone, Debug)]
-pub struct OutputSink {
+pub(crate) struct OutputSink {
     id: Id,
     /// The handle for printing lines on the terminal. `None` if the replica's output is hidden.
     lines: Option<LineSender>,

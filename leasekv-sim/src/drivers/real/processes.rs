@@ -62,7 +62,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// The resources that runs share, in real and in virtual time.
 #[derive(Debug)]
-pub struct RunContext<'s> {
+pub(crate) struct RunContext<'s> {
     /// The watchdog, which kills the replicas if the simulator is killed.
     pub watchdog: &'s Watchdog,
     /// The signals that request a stop or report the death of a child process.
@@ -71,7 +71,7 @@ pub struct RunContext<'s> {
 }
 
 #[derive(Clone, Debug)]
-pub struct RunSpec<'o> {
+pub(crate) struct RunSpec<'o> {
     pub program: &'o Path,
     pub config: Arc<Config>,
     pub seed: u64,
@@ -92,7 +92,7 @@ pub struct RunSpec<'o> {
 
 /// The reason why a run could not be made.
 #[derive(Debug)]
-pub enum RunError {
+pub(crate) enum RunError {
     /// The replica's program cannot be started.
     Program(io::Error),
     /// Any other error from the operating system, such as a failure to create a socket.
@@ -120,7 +120,7 @@ impl std::error::Error for RunError {}
 /// # Errors
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
-pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
+pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
     let roster = spec.config.roster();
     let sockets = Sockets::bind(roster.replicas()).map_err(RunError::System)?;
     let ports: Vec<u16> = (0..roster.replicas()).map(|at| sockets.port(at)).collect();

@@ -39,7 +39,7 @@ impl PipeState {
 
 /// Reads a replica's stdout and stderr, and forwards the lines. The same reader is used after the replica restarts.
 #[derive(Clone, Debug)]
-pub struct Reader {
+pub(crate) struct Reader {
     pub id: Id,
     /// The time at which the run began.
     pub began: Instant,

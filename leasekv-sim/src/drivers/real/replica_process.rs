@@ -53,7 +53,7 @@ enum Phase {
 
 /// A report on how a replica's process has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ExitEvent {
+pub(crate) enum ExitEvent {
     /// The process has exited by itself, with this status.
     Exited(i32),
     /// The process has ended without an exit status, for example by a signal. Contains the reason.

@@ -22,7 +22,7 @@ const STOP_SIGNALS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 
 /// A handle through which a thread learns about Unix signals. Dropping it does not uninstall the signal handlers.
 #[derive(Debug)]
-pub struct Signals {
+pub(crate) struct Signals {
     /// A socket that becomes readable on SIGCHLD or a stop signal.
     wake: UnixStream,
     /// The number of the stop signal that has arrived, or 0 if there was none.
@@ -40,7 +40,7 @@ impl Signals {
     /// # Errors
     ///
     /// If the operating system reports an error.
-    pub fn install() -> io::Result<Signals> {
+    pub(crate) fn install() -> io::Result<Signals> {
         let (mut asked, asking) = UnixStream::pair()?;
         let stop = Arc::new(AtomicUsize::new(0));
         let force_exit = Arc::new(AtomicBool::new(false));
@@ -64,33 +64,33 @@ impl Signals {
     /// # Errors
     ///
     /// If the operating system reports an error.
-    pub fn for_another_thread(&self) -> io::Result<Signals> {
+    pub(crate) fn for_another_thread(&self) -> io::Result<Signals> {
         Ok(Signals { wake: woken_by_signals()?, stop: Arc::clone(&self.stop), cancelled: Arc::clone(&self.cancelled) })
     }
 
     /// Sets a flag that asks all threads to stop. Unlike a signal, this does not wake sleeping threads.
-    pub fn cancel_all(&self) {
+    pub(crate) fn cancel_all(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
 
     /// Returns a file descriptor that becomes readable after a signal.
-    pub fn fd(&self) -> BorrowedFd<'_> {
+    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.wake.as_fd()
     }
 
     /// Empties the file descriptor that [`fd`](Self::fd) returns, so that it can report the next signal.
-    pub fn drain(&mut self) {
+    pub(crate) fn drain(&mut self) {
         let mut bytes = [0; 64];
         while matches!(self.wake.read(&mut bytes), Ok(count) if count > 0) {}
     }
 
     /// Returns the signal that asked the simulator to stop, if there was one.
-    pub fn stop_signal(&self) -> Option<u8> {
+    pub(crate) fn stop_signal(&self) -> Option<u8> {
         u8::try_from(self.stop.load(Ordering::Relaxed)).ok().filter(|&signal| signal != 0)
     }
 
     /// Whether the simulator was asked to stop.
-    pub fn stop_requested(&self) -> bool {
+    pub(crate) fn stop_requested(&self) -> bool {
         self.stop_signal().is_some() || self.cancelled.load(Ordering::Relaxed)
     }
 }

@@ -35,7 +35,7 @@ pub(in crate::drivers) struct StateLines {
 
 /// A handle for recording the Raft state reports that one replica process prints.
 #[derive(Clone, Debug)]
-pub struct StateSender {
+pub(crate) struct StateSender {
     process: ProcessKey,
     lines: Arc<Mutex<Vec<Line>>>,
 }

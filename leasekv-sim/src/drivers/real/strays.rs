@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal};
 use leasekv::id::Id;
 
 /// The environment variable that tags a replica's processes, so that the simulator can find them.
-pub const VARIABLE: &str = "LEASEKV_REPLICA";
+pub(crate) const VARIABLE: &str = "LEASEKV_REPLICA";
 
 /// The maximum number of searches for processes to kill. More than one is needed, because a process may start another
 /// one during a search.
@@ -30,30 +30,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A unique tag in the environment of a replica's processes, of the form `SIMULATOR-RUN-REPLICA-RESTARTS`. The shorter
 /// tags `SIMULATOR-RUN` and `SIMULATOR` match all processes of a run or of a simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProcessTag(String);
+pub(crate) struct ProcessTag(String);
 
 impl ProcessTag {
     /// Creates the tag that identifies all processes started by this simulator. It consists of our PID and the time.
-    pub fn new() -> ProcessTag {
+    pub(crate) fn new() -> ProcessTag {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = now.unwrap_or_default().as_nanos();
         ProcessTag(format!("{}-{nanoseconds}", std::process::id()))
     }
 
     /// Parses a process tag that was passed as a command-line argument. Returns `None` if the text is malformed.
-    pub fn parse(text: &str) -> Option<ProcessTag> {
+    pub(crate) fn parse(text: &str) -> Option<ProcessTag> {
         let proper = |c: char| c.is_ascii_digit() || c == '-';
         (text.contains('-') && text.chars().all(proper)).then(|| ProcessTag(text.to_owned()))
     }
 
     /// Returns the tag for one run's processes: the simulator's tag (`self`), followed by the run's number.
-    pub fn for_run(&self, number: u32) -> ProcessTag {
+    pub(crate) fn for_run(&self, number: u32) -> ProcessTag {
         ProcessTag(format!("{self}-{number}"))
     }
 
     /// Extends a run's tag (`self`) to the tag that identifies one replica's processes. `restarts` is the number of
     /// times that the replica has been restarted.
-    pub fn for_replica(&self, own: Id, restarts: u32) -> ProcessTag {
+    pub(crate) fn for_replica(&self, own: Id, restarts: u32) -> ProcessTag {
         ProcessTag(format!("{self}-{own}-{restarts}"))
     }
 
@@ -81,7 +81,7 @@ impl fmt::Display for ProcessTag {
 }
 
 /// Kills all processes with the tag `tag` in their environment, including those that they start in the meantime.
-pub fn kill(tag: &ProcessTag) {
+pub(crate) fn kill(tag: &ProcessTag) {
     for _ in 0..ROUNDS {
         if signal(tag, Signal::KILL, None) == 0 {
             return;
@@ -91,7 +91,7 @@ pub fn kill(tag: &ProcessTag) {
 
 /// Ends all processes that have `tag` in their environment: sends SIGTERM, waits up to `grace`, then sends SIGKILL.
 /// The process group `group` gets no SIGTERM, because the caller has already sent one.
-pub fn terminate(tag: &ProcessTag, group: Pid, grace: Duration) {
+pub(crate) fn terminate(tag: &ProcessTag, group: Pid, grace: Duration) {
     let begin = Instant::now();
     signal(tag, Signal::TERM, Some(group));
     // `signal` returns how many processes it reached. SIGCONT is harmless, so use it to see whether any are left.
@@ -104,7 +104,7 @@ pub fn terminate(tag: &ProcessTag, group: Pid, grace: Duration) {
 /// Sends a signal to all processes tagged with `tag`, except those in the process group `except`. Returns the number
 /// of processes that got the signal.
 #[cfg(target_os = "linux")]
-pub fn signal(tag: &ProcessTag, signal: Signal, except: Option<Pid>) -> usize {
+pub(crate) fn signal(tag: &ProcessTag, signal: Signal, except: Option<Pid>) -> usize {
     use rustix::process::{PidfdFlags, getpgid, pidfd_open, pidfd_send_signal};
 
     let Ok(entries) = std::fs::read_dir("/proc") else {

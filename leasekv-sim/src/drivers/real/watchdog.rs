@@ -27,7 +27,7 @@ use super::strays::{self, ProcessTag};
 
 /// The command-line flag that starts this program as the watchdog. It is followed by the tag that identifies the
 /// simulator's processes.
-pub const ARGUMENT: &str = "--watch-replica-groups";
+pub(crate) const ARGUMENT: &str = "--watch-replica-groups";
 
 /// The watchdog's process name. It differs from the simulator's, so that killing the simulator by name spares the
 /// watchdog.
@@ -39,7 +39,7 @@ const MAX_GROUPS: usize = 1_000;
 
 /// A message to the watchdog about a process group. It is sent as a record of five bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub(crate) enum Operation {
     /// The process group has started. The watchdog must kill it if the simulator dies.
     Watch = b'+' as isize,
     /// The process group has exited, and need not be killed.
@@ -50,14 +50,14 @@ const RECORD_BYTES: usize = 5;
 
 /// Encodes a message to the watchdog. The result is short enough for an atomic write to a pipe. This function must not
 /// allocate, because it runs between fork and exec.
-pub fn encode(operation: Operation, group: i32) -> [u8; RECORD_BYTES] {
+pub(crate) fn encode(operation: Operation, group: i32) -> [u8; RECORD_BYTES] {
     let [a, b, c, d] = group.to_le_bytes();
     [operation as u8, a, b, c, d]
 }
 
 /// A handle to the watchdog, the process that kills the replicas if the simulator dies.
 #[derive(Debug)]
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     /// The pipe to the watchdog. Closing it makes the watchdog exit.
     pipe: Option<Arc<OwnedFd>>,
     child: Child,
@@ -71,7 +71,7 @@ impl Watchdog {
     /// # Errors
     ///
     /// If the watchdog does not start.
-    pub fn start(simulator: &Path) -> io::Result<Watchdog> {
+    pub(crate) fn start(simulator: &Path) -> io::Result<Watchdog> {
         let tag = ProcessTag::new();
         let mut child = Command::new(simulator)
             .arg0(NAME.to_string_lossy().as_ref())
@@ -90,24 +90,24 @@ impl Watchdog {
     }
 
     /// Returns the pipe to the watchdog. Each new replica process reports its process group through it.
-    pub fn pipe(&self) -> Option<Arc<OwnedFd>> {
+    pub(crate) fn pipe(&self) -> Option<Arc<OwnedFd>> {
         self.pipe.clone()
     }
 
     /// Returns the tag that this simulator puts in its replicas' environment, so that their processes can be found
     /// later.
-    pub fn tag(&self) -> &ProcessTag {
+    pub(crate) fn tag(&self) -> &ProcessTag {
         &self.tag
     }
 
     /// Returns a new tag that identifies the processes of one run. It begins with the simulator's tag, so the watchdog
     /// can find the processes of all runs at once.
-    pub fn next_run_tag(&self) -> ProcessTag {
+    pub(crate) fn next_run_tag(&self) -> ProcessTag {
         self.tag.for_run(self.runs.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Tells the watchdog that a process group is gone, and need not be killed.
-    pub fn forget(&self, group: Pid) {
+    pub(crate) fn forget(&self, group: Pid) {
         if let Some(pipe) = &self.pipe {
             // Ignore an error: it only means that the watchdog has exited.
             let _ = rustix::io::write(pipe, &encode(Operation::Forget, group.as_raw_nonzero().get()));
@@ -129,7 +129,7 @@ impl Drop for Watchdog {
 /// # Errors
 ///
 /// If the watchdog cannot report that it is ready.
-pub fn watch(tag: Option<&ProcessTag>) -> io::Result<()> {
+pub(crate) fn watch(tag: Option<&ProcessTag>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(NAME);
     // Start a new session, so that signals to the simulator's group or session do not reach the watchdog. This fails,

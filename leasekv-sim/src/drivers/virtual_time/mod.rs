@@ -31,6 +31,6 @@ pub(super) mod queue;
 mod recorder;
 pub mod run;
 pub mod run_spec;
-pub mod speaker;
+pub(crate) mod speaker;
 mod transcript;
 mod translate;

@@ -45,7 +45,7 @@ pub fn run(spec: &RunSpec) -> Run {
 }
 
 /// Like [`run`], but a panic in a replica is reported as a violation, so that the events before it can still be shown.
-pub fn run_catching_panics(spec: &RunSpec) -> Run {
+pub(crate) fn run_catching_panics(spec: &RunSpec) -> Run {
     let mut driver = Driver::new(spec);
     let played = catch_unwind(AssertUnwindSafe(|| {
         driver.play();

@@ -43,7 +43,7 @@ impl RunSpec {
 }
 
 /// Returns the replicas' timing options as JSON, for traces. Times are in milliseconds.
-pub fn constants(options: &Options) -> serde_json::Value {
+pub(crate) fn constants(options: &Options) -> serde_json::Value {
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     let timing = &options.consensus.timing;
     serde_json::json!({

@@ -15,7 +15,7 @@ thread_local! {
 
 /// Returns the current virtual time, and the simulated replica that is running on this thread. Returns `None` if no
 /// replica is running.
-pub fn running_replica() -> Option<(Duration, Id)> {
+pub(crate) fn running_replica() -> Option<(Duration, Id)> {
     SPEAKER.get()
 }
 

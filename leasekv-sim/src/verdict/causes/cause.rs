@@ -15,7 +15,7 @@ const IN_FLIGHT: Duration = Duration::from_secs(1);
 
 /// The input of the diagnostic rules: a finished run's config, records and verdict.
 #[derive(Clone, Copy, Debug)]
-pub struct RuleInput<'a> {
+pub(crate) struct RuleInput<'a> {
     pub config: &'a Config,
     pub duration: Duration,
     /// The run's statistics, such as message counts and latencies.

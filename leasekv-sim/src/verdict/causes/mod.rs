@@ -51,7 +51,7 @@ use std::time::Duration;
 use crate::record::time::nanoseconds;
 use reading::Reading;
 
-pub use cause::RuleInput;
+pub(crate) use cause::RuleInput;
 pub(super) use cause::milliseconds;
 pub(crate) use cause::{join_with_and, plural, seconds};
 pub(crate) use diagnosis::{Diagnosis, Excerpt, Finding, Mark, State};

@@ -104,7 +104,7 @@ impl<C: Command> RaftChecker<C> {
     }
 
     /// Sets how commands are labelled in error messages.
-    pub fn with_names(self, name: fn(&C) -> Option<String>) -> RaftChecker<C> {
+    pub(crate) fn with_names(self, name: fn(&C) -> Option<String>) -> RaftChecker<C> {
         RaftChecker { name, ..self }
     }
 
@@ -114,7 +114,7 @@ impl<C: Command> RaftChecker<C> {
     }
 
     /// The committed entry at an index.
-    pub fn committed_entry(&self, index: Index) -> Option<&Entry<C>> {
+    pub(crate) fn committed_entry(&self, index: Index) -> Option<&Entry<C>> {
         let position = index.0.checked_sub(1)?;
         let &(_, chain) = self.committed.get(position as usize)?;
         self.entries.find(index, chain)

@@ -21,7 +21,7 @@ impl Keyspace {
     }
 
     /// Lets the count of [`expired_keys`](Self::expired_keys) begin at zero again.
-    pub fn forget_expired_keys(&mut self) {
+    pub(crate) fn forget_expired_keys(&mut self) {
         self.local.expired_before = 0;
         self.replicated.databases.all_mut().for_each(|items| items.activity.expired = 0);
     }

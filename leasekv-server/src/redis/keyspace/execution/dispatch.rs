@@ -341,7 +341,7 @@ impl Keyspace {
     ///
     /// If the command has no keys at fixed positions, as with `SCAN`, `XREAD` or the patterns of `SORT`, any expired key
     /// in the database counts. A script can select any database.
-    pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
+    pub(crate) fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
         let has_expired_key = || self.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);

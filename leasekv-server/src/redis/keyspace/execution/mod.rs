@@ -33,4 +33,4 @@ pub mod trial;
 pub(super) mod trial_tests;
 pub mod waiting;
 
-pub use sizes::padding_bytes;
+pub(crate) use sizes::padding_bytes;

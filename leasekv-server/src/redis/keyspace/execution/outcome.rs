@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::redis::packed::pack_in_pieces;
 
 /// The length of each part but the last, in bytes.
-pub const PART_BYTES: usize = 1 << 20;
+pub(crate) const PART_BYTES: usize = 1 << 20;
 
 /// An outcome that a trial is writing.
 #[derive(Debug)]

@@ -211,17 +211,17 @@ pub(super) fn run_lua<T>(
 }
 
 impl Keyspace {
-    /// Returns the text of a script that all members know, or that is in this member's own cache. `sha1` is in lower
-    /// case.
-    pub fn script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
+    #[cfg(test)]
+    pub(crate) fn script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
         match self.replicated.scripts.get(sha1) {
             Some(script) => Some(Arc::clone(&script.text)),
             None => self.script_cache().get(sha1),
         }
     }
 
-    /// Like [`script_text`](Self::script_text), for a script that the other members may not know.
-    pub fn own_script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
+    /// Returns the text of a script that is in this member's own cache, and that the other members may not know. `sha1` is
+    /// in lower case.
+    pub(crate) fn own_script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
         self.replicated.scripts.get(sha1).is_none().then(|| self.script_cache().get(sha1))?
     }
 

@@ -54,7 +54,7 @@ pub(crate) struct Estimate {
 ///
 /// It leaves out the long paddings of SETBIT and BITFIELD, which a trial measures instead. They are rarely needed, and
 /// counting them would give each write to a large bitmap a log entry of its own.
-pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
+pub(crate) fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
     match spec.inner(split_prefix(args).1) {
         (spec, [_, _, offset, _]) if spec.op == Op::Setrange => {
             let offset = integer(offset).and_then(|offset| usize::try_from(offset).ok());
@@ -107,7 +107,7 @@ fn selected_bytes(items: &Items, spec: &Spec, args: &[&[u8]], all: Stored) -> Op
 impl Keyspace {
     /// Estimates how many bytes of stored data the reply to a request will contain. The estimate is based on the
     /// current values, and ignores pending writes.
-    pub fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+    pub(crate) fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
         if let (Op::Once, [_, token, ..]) = (spec.op, args)

@@ -175,7 +175,7 @@ impl Trial<'_> {
     }
 
     /// The length of the outcome so far, in bytes.
-    pub fn outcome_bytes(&self) -> usize {
+    pub(crate) fn outcome_bytes(&self) -> usize {
         self.outcome.len()
     }
 
@@ -204,17 +204,18 @@ impl Trial<'_> {
     }
 
     /// Adds a mark to the outcome.
-    pub fn mark(&mut self, mark: Mark<'_>) {
+    pub(crate) fn mark(&mut self, mark: Mark<'_>) {
         mark.encode(|words| self.outcome.push(words));
+    }
+
+    #[cfg(test)]
+    pub(crate) fn forwarded(&mut self, ticket: Ticket, spec: &Spec, args: &[&[u8]], protocol: Protocol) {
+        self.forwarded_as(None, ticket, spec, args, protocol);
     }
 
     /// Runs a [request](Self::request) that its origin answers when it applies the outcome. If the outcome has anything
     /// but the request itself, the origin cannot compute the reply, so the outcome gets that too.
-    pub fn forwarded(&mut self, ticket: Ticket, spec: &Spec, args: &[&[u8]], protocol: Protocol) {
-        self.forwarded_as(None, ticket, spec, args, protocol);
-    }
-
-    /// Like [`forwarded`](Self::forwarded). Scripts have the rights of `requester`.
+    /// Scripts have the rights of `requester`.
     pub(crate) fn forwarded_as(
         &mut self,
         requester: Option<Arc<Requester>>,

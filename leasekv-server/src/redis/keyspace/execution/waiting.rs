@@ -40,7 +40,7 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 }
 
 /// Whether a blocking command pushes the element that it pops, as `BLMOVE` does.
-pub fn has_destination(spec: &Spec) -> bool {
+pub(crate) fn has_destination(spec: &Spec) -> bool {
     spec.properties.has_destination
 }
 
@@ -135,7 +135,7 @@ impl Keyspace {
 
     /// Returns the keys and the timeout of a blocking request such as `BLPOP`, or `None` if the request cannot block.
     /// Call this right after running the request, so that XREAD's `$` is resolved against the same data.
-    pub fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
+    pub(crate) fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
         let (mut ids, mut group) = (Vec::new(), Vec::new());
@@ -161,14 +161,15 @@ impl Keyspace {
         Some(BlockingRequest { timeout, keys, group, request })
     }
 
-    /// Encodes a blocking request without those of its keys that hold another type, so that they do not keep it from the
-    /// data in the others. As in Redis, the list or sorted set that was filled first comes first. Returns `None` if
-    /// that would change nothing, or remove all keys.
-    pub fn without_other_types(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<Vec<u8>> {
+    #[cfg(test)]
+    pub(crate) fn without_other_types(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<Vec<u8>> {
         self.narrowed(spec, prefixed, true)
     }
 
-    /// Like [`without_other_types`](Self::without_other_types). The keys keep their order unless they `were_empty`.
+    /// Encodes a blocking request without those of its keys that hold another type, so that they do not keep it from the
+    /// data in the others. As in Redis, the list or sorted set that was filled first comes first. Returns `None` if
+    /// that would change nothing, or remove all keys.
+    /// The keys keep their order unless they `were_empty`.
     pub(crate) fn narrowed(&self, spec: &Spec, prefixed: &[&[u8]], were_empty: bool) -> Option<Vec<u8>> {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
@@ -216,7 +217,7 @@ impl Keyspace {
     }
 
     /// Returns a `KeyId` (database number and hash) for each key in a request.
-    pub fn key_ids<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyId> {
+    pub(crate) fn key_ids<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyId> {
         let (database, args) = split_prefix(args);
         spec.keys(args).map(move |key| (database, self.replicated.databases.get(0).hash(key)))
     }
@@ -227,7 +228,7 @@ impl Keyspace {
     /// # Errors
     ///
     /// If the request reads a stream and would fail, for example because the consumer group was deleted.
-    pub fn servable_clients(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
+    pub(crate) fn servable_clients(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
         Ok(match spec.properties.group {
@@ -239,7 +240,7 @@ impl Keyspace {
 
     /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
     /// `FLUSHDB`.
-    pub fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
+    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
         self.replicated
             .databases
             .all()

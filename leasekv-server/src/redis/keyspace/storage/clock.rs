@@ -7,10 +7,10 @@ use crate::redis::LogVersion;
 
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
-pub const FIRST_VERSION: u32 = LogVersion::FIRST.number();
+pub(crate) const FIRST_VERSION: u32 = LogVersion::FIRST.number();
 /// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
 /// lists.
-pub const TYPES_VERSION: u32 = LogVersion::TYPES.number();
+pub(crate) const TYPES_VERSION: u32 = LogVersion::TYPES.number();
 /// The log format version from which scripts handle null arrays, doubles and carriage returns as Redis does. Entries of
 /// earlier versions keep the old behaviour, so that replaying them gives the same data.
 pub const SCRIPT_FIXES_VERSION: u32 = LogVersion::SCRIPT_FIXES.number();
@@ -57,7 +57,7 @@ impl Clock {
     }
 
     /// Sets the cluster's logged ID, unless it has one.
-    pub fn set_cluster_id(&mut self, id: u64) {
+    pub(crate) fn set_cluster_id(&mut self, id: u64) {
         self.cluster_id.get_or_insert(id);
     }
 
@@ -83,7 +83,7 @@ impl Clock {
     }
 
     /// Converts a reading of this clock to Unix time in milliseconds.
-    pub fn to_unix_ms(self, ms: u64) -> u64 {
+    pub(crate) fn to_unix_ms(self, ms: u64) -> u64 {
         ms.saturating_add_signed(self.unix_offset_ms)
     }
 
@@ -94,7 +94,7 @@ impl Clock {
 
     /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
     /// zero, and `u64::MAX` on overflow.
-    pub fn to_log_ms(self, unix_ms: u64) -> u64 {
+    pub(crate) fn to_log_ms(self, unix_ms: u64) -> u64 {
         let ms = i64::try_from(unix_ms).ok().and_then(|ms| self.to_signed_log_ms(ms));
         ms.map_or(u64::MAX, |ms| ms.max(0).cast_unsigned())
     }
@@ -107,7 +107,7 @@ impl Clock {
 }
 
 /// The error for a version of the log format that this program cannot read.
-pub fn unknown_version(version: u64) -> String {
+pub(crate) fn unknown_version(version: u64) -> String {
     format!(
         "the data has log version {version}, but this program reads versions up to {LATEST_VERSION}: a newer one is needed"
     )

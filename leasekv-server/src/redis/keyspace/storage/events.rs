@@ -11,7 +11,7 @@ use crate::redis::keyspace::Keyspace;
 use crate::redis::types::Collection;
 
 /// The name of the setting in `CONFIG`.
-pub const SETTING_NAME: &str = "notify-keyspace-events";
+pub(crate) const SETTING_NAME: &str = "notify-keyspace-events";
 
 /// Redis' letters for the setting, in the order in which it prints them. Each has the bit of its position.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
@@ -114,7 +114,7 @@ impl Event {
 
 impl Keyspace {
     /// The cluster's `notify-keyspace-events`.
-    pub fn event_setting(&self) -> Setting {
+    pub(crate) fn event_setting(&self) -> Setting {
         self.replicated.databases.event_setting()
     }
 

@@ -110,7 +110,7 @@ impl Frozen {
 
     /// Returns the position of the snapshot's end: `encode_chunk` returns it after the last chunk. It is not a count of
     /// records, because positions are not consecutive (see `row_bits`).
-    pub fn end_number(&self) -> u64 {
+    pub(crate) fn end_number(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         let others =
             self.tokens.len() + self.watched.len() + self.scripts.len() + self.libraries.len() + self.parts.len();
@@ -196,13 +196,13 @@ impl Frozen {
     }
 
     /// Converts a time in this snapshot, such as a key's expiry time, to Unix time. Both are in milliseconds.
-    pub fn to_unix_ms(&self, expiry_ms: u64) -> u64 {
+    pub(crate) fn to_unix_ms(&self, expiry_ms: u64) -> u64 {
         self.clock.to_unix_ms(expiry_ms)
     }
 
     /// Frees a batch of this snapshot's keys, and returns whether any are left. Call it repeatedly to discard a large
     /// snapshot without a long pause. After the first call, no other method may be used.
-    pub fn free_some(&mut self) -> bool {
+    pub(crate) fn free_some(&mut self) -> bool {
         let free = || drop(self.databases.pop_if(|(_, keys)| !keys.free_some(LEAVES_FREED_PER_STEP)));
         self.garbage.append(Garbage::collect(free).1);
         self.garbage.free_some(FREED_AT_ONCE);

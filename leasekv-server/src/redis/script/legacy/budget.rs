@@ -17,20 +17,20 @@ use crate::redis::script::error::ScriptError;
 use crate::redis::script::host::Account;
 
 /// A Lua script is stopped after this many steps (units of work). One Lua instruction normally costs 8 steps.
-pub const MAX_STEPS: usize = 2_000_000;
+pub(crate) const MAX_STEPS: usize = 2_000_000;
 /// The extra work budget that a script earns for each Redis command it calls. Without this allowance, a script that
 /// drains a long job queue would be stopped halfway and lose jobs.
 const CREDIT_PER_COMMAND: usize = 4_000;
 /// The maximum extra work budget that a script can earn by calling Redis commands.
-pub const MAX_CREDIT: usize = 8_000_000;
+pub(crate) const MAX_CREDIT: usize = 8_000_000;
 /// Creating a string costs a script one step (unit of work) per this many bytes.
-pub const BYTES_PER_STEP: usize = 64;
+pub(crate) const BYTES_PER_STEP: usize = 64;
 /// The steps (units of work) that one Lua instruction costs. It costs more once the script has a string of
 /// [`LONG_BYTES`].
-pub const INSTRUCTION_STEPS: usize = 8;
+pub(crate) const INSTRUCTION_STEPS: usize = 8;
 /// Once a script has a string of this many bytes, each Lua instruction counts double towards its work limit, because
 /// comparing long strings is slow. At twice this length, each instruction counts triple, and so on.
-pub const LONG_BYTES: usize = 16 << 10;
+pub(crate) const LONG_BYTES: usize = 16 << 10;
 /// Lua instructions are charged to the budget in batches of this size.
 pub(super) const INSTRUCTIONS_PER_BATCH: u32 = 1_000;
 /// The base cost of calling a library function, charged to the script's work budget.

@@ -16,7 +16,7 @@ const COMMAND_STEPS: usize = 50;
 
 /// Runs a Redis command for a script, and writes its reply. Returns any extra cost to charge to the script's budget,
 /// for example for scanning keys.
-pub type RunCommand<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
+pub(crate) type RunCommand<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
 
 /// The context in which `redis.call` runs a script's commands.
 pub(super) struct CallContext<'a> {

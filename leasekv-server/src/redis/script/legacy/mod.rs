@@ -18,7 +18,7 @@
 //! | `replies` | converts the replies of commands, and a script's result |
 //! | `strings`, `pattern`, `tables` | the functions of `string` and `table` |
 
-pub mod budget;
+pub(crate) mod budget;
 mod calls;
 mod library;
 mod operators;
@@ -38,7 +38,7 @@ use super::{Request, sha1};
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use calls::CallContext;
-pub use calls::RunCommand;
+pub(crate) use calls::RunCommand;
 use library::Interpreter;
 use replies::Writer;
 

@@ -70,7 +70,7 @@ pub(super) fn no_room(max_buffer_bytes: usize) -> Error {
 }
 
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     /// The parser for the requests. It keeps the state of an incomplete request.
     pub parser: Parser,
     /// The protocol version of the replies.
@@ -253,7 +253,7 @@ impl Backlog {
 
 /// A client request that was passed to the Raft layer and has not been answered yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PendingRequest {
+pub(crate) struct PendingRequest {
     /// The time at which the request arrived.
     pub at: Time,
     pub is_write: bool,
@@ -298,7 +298,7 @@ impl QueueMax {
 }
 
 impl Client {
-    pub fn new(is_authenticated: bool, now: Time) -> Client {
+    pub(crate) fn new(is_authenticated: bool, now: Time) -> Client {
         Client {
             parser: Parser::new(),
             protocol: Protocol::Resp2,
@@ -432,7 +432,7 @@ impl Client {
     }
 
     /// The number of this client's requests that the Raft layer has not answered yet.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.backlog.pending.len()
     }
 
@@ -458,17 +458,17 @@ impl Client {
     }
 
     /// The arrival time of the oldest request that the Raft layer has not answered yet.
-    pub fn waiting_since(&self) -> Option<Time> {
+    pub(crate) fn waiting_since(&self) -> Option<Time> {
         Some(self.backlog.pending.front()?.request.at)
     }
 
     /// The [number](crate::redis::Spec::number) of the command that is to be answered next.
-    pub fn next_command(&self) -> Option<u16> {
+    pub(crate) fn next_command(&self) -> Option<u16> {
         Some(self.backlog.pending.front()?.command)
     }
 
     /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
-    pub fn blocking_bytes(&self) -> Option<usize> {
+    pub(crate) fn blocking_bytes(&self) -> Option<usize> {
         self.backlog.pending.back()?.request.blocking_bytes
     }
 
@@ -478,23 +478,23 @@ impl Client {
     }
 
     /// The estimated total size of the replies to all unanswered requests, in bytes.
-    pub fn expected_bytes(&self) -> usize {
+    pub(crate) fn expected_bytes(&self) -> usize {
         self.backlog.expected_bytes
     }
 
     /// An upper bound on the size of any unanswered write, in bytes; 0 if all requests are answered.
-    pub fn longest_write(&self) -> usize {
+    pub(crate) fn longest_write(&self) -> usize {
         self.backlog.longest_write.bound()
     }
 
     /// Whether every request has been answered. The replies may still be in the connection's output buffer.
-    pub fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.backlog.pending.is_empty() && self.backlog.refused == 0 && self.wait.is_none()
     }
 
     /// The memory for this client's pending replies, in bytes. It includes the queue of unanswered requests, an
     /// estimate for their replies, and any replies that are ready but must wait their turn.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let queue = self.backlog.pending.len() * size_of::<Unanswered>();
         queue + self.backlog.expected_bytes + self.finished_bytes()
     }
@@ -512,7 +512,7 @@ impl Client {
 
     /// The memory used by watched keys, a transaction's queued commands, a blocking request, subscriptions and the
     /// prefixes of `CLIENT TRACKING`, in bytes.
-    pub fn queued_bytes(&self) -> usize {
+    pub(crate) fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
             + self.subscriptions.bytes
             + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes)
@@ -524,7 +524,7 @@ impl Client {
     /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` is an upper bound on the size
     /// of the value that it stores. The bound helps to estimate the replies to later reads, which may return that
     /// value.
-    pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
+    pub(crate) fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
         self.backlog.longest_write.add(if request.is_write { request_bytes } else { 0 });
         self.backlog.expected_bytes += request.reply_bytes;
         self.backlog.reads += usize::from(!request.is_write);
@@ -544,7 +544,7 @@ impl Client {
     }
 
     /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
-    pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+    pub(crate) fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         if !self.reply_mode.is_silent() {
             return self.reply_in_any_mode(output, write);
         }
@@ -583,7 +583,7 @@ impl Client {
     /// Calls `run` as if the client had no unanswered requests and replies were on. Its replies are therefore written
     /// at once, so `run` must write them to a separate buffer, not to the connection's output. `EXEC` uses this to
     /// capture the replies of queued commands such as `INFO`.
-    pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
+    pub(crate) fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
         let before = (std::mem::take(&mut self.backlog.pending), std::mem::take(&mut self.reply_mode));
         run(self);
         (self.backlog.pending, self.reply_mode) = before;
@@ -591,7 +591,7 @@ impl Client {
 
     /// Sends a Pub/Sub message to the client. If finished replies are being held back, the message is queued behind
     /// them. Otherwise it is written at once, even if some requests are still unanswered.
-    pub fn push_message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+    pub(crate) fn push_message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.backlog.held_replies.len() == self.backlog.held_offset {
             true => write(&mut Reply::new(self.protocol, output.buffer_mut())),
             false => {
@@ -630,7 +630,7 @@ impl Client {
 
     /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
     /// holding up. Returns the request, or `None` if all were already answered.
-    pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
+    pub(crate) fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
         let Unanswered { request, following, is_silent, .. } = self.backlog.pop()?;
         let answered = self.backlog.answered;
         if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|entry| entry.0 == answered) {
@@ -662,7 +662,7 @@ impl Client {
 
     /// Refuses a request because unread replies take too much memory. Later requests are refused, too, until the client
     /// has read its replies.
-    pub fn refuse(&mut self) {
+    pub(crate) fn refuse(&mut self) {
         self.backlog.refused += 1;
     }
 
@@ -674,13 +674,13 @@ impl Client {
 
     /// Whether a refused request is still waiting for its error reply. If so, new requests must be refused too, to keep
     /// the replies in order.
-    pub fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         self.backlog.refused > 0
     }
 
     /// Writes the error replies for refused requests, once all other replies are sent. Until then, the refused requests
     /// are only counted, so a client that never reads cannot fill the memory with errors.
-    pub fn write_refusals(&mut self, output: &mut Output) {
+    pub(crate) fn write_refusals(&mut self, output: &mut Output) {
         if self.backlog.pending.is_empty() && output.is_empty() {
             let count = self.backlog.refused.min(MAX_REFUSALS_PER_BATCH);
             let mut reply = Reply::new(self.protocol, output.buffer_mut());
@@ -690,7 +690,7 @@ impl Client {
     }
 
     /// Drops all unanswered requests, because the connection is about to be closed.
-    pub fn drop_pending(&mut self) {
+    pub(crate) fn drop_pending(&mut self) {
         (self.backlog, self.wait) = (Backlog::default(), None);
     }
 }

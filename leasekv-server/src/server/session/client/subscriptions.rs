@@ -8,7 +8,7 @@ use crate::redis::channels::{Subscribers, Topic};
 
 /// The channels and patterns to which a client has subscribed.
 #[derive(Debug, Default)]
-pub struct Subscriptions {
+pub(crate) struct Subscriptions {
     /// The channel names given to `SUBSCRIBE`.
     pub channels: BTreeSet<Arc<[u8]>>,
     /// The glob patterns given to `PSUBSCRIBE`.
@@ -20,12 +20,12 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.channels.len() + self.patterns.len() + self.shard_channels.len()
     }
 
     /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
-    pub fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
+    pub(crate) fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
         let mut all = member.keyspace().channels();
         self.channels.iter().for_each(|name| leave(&mut all.by_name, name, connection_id));
         self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));

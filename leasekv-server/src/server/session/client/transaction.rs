@@ -23,7 +23,7 @@ pub(crate) const ABORTED: Error = Error::constant("EXECABORT Transaction discard
 
 /// The commands that a client has sent since `MULTI`.
 #[derive(Debug, Default)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     /// The queued commands, encoded one after another. Commands for a database other than 0 have a prefix that names
     /// it.
     packed: Vec<u8>,
@@ -62,16 +62,16 @@ impl Transaction {
     }
 
     /// The length of the queued commands, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.packed.len()
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.count
     }
 
     /// The number of the database that is selected after `EXEC`.
-    pub fn database(&self) -> usize {
+    pub(crate) fn database(&self) -> usize {
         self.database
     }
 
@@ -81,7 +81,7 @@ impl Transaction {
     /// # Errors
     ///
     /// If a command could not be queued.
-    pub fn request<'a>(&'a self, watches: &'a [u8]) -> Result<(&'static Spec, Args<'a>), Error> {
+    pub(crate) fn request<'a>(&'a self, watches: &'a [u8]) -> Result<(&'static Spec, Args<'a>), Error> {
         if self.is_aborted {
             return Err(ABORTED);
         }
@@ -172,7 +172,7 @@ impl Transaction {
 }
 
 /// Builds the `EXECABORT` reply, with `error` as the reason.
-pub fn discarded(error: &Error) -> Error {
+pub(crate) fn discarded(error: &Error) -> Error {
     let reason = error.text();
     let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())

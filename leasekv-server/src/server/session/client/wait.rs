@@ -15,7 +15,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// A request that waits until the connection's earlier writes are stored on enough members. The connection's later
 /// requests wait until it is answered.
 #[derive(Clone, Copy, Debug)]
-pub struct Wait {
+pub(crate) struct Wait {
     /// For `WAITAOF`, whether the writes must also be on this member's own disk. `None` for `WAIT`.
     local: Option<bool>,
     /// The number of other members that must store the writes.

@@ -17,7 +17,7 @@ use leasekv::consensus::Time;
 
 /// Runs a command that does not use keys, and writes its reply. Returns whether the connection must be closed after the
 /// reply.
-pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
+pub(crate) fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
     let answered = match spec.op {
         Op::SentinelFailover => {
             sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))

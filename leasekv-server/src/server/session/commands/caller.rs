@@ -9,7 +9,7 @@ use leasekv::consensus::Time;
 
 /// The client that has sent a command.
 #[derive(Debug)]
-pub struct Caller<'a> {
+pub(crate) struct Caller<'a> {
     pub connection_id: u64,
     pub from: SocketAddr,
     /// The time at which the client connected.

@@ -27,7 +27,7 @@ use crate::server::session::connections::{Connection, Connections, Remote, mark_
 use crate::server::session::shared::Shared;
 use leasekv::id::Id;
 
-pub use crate::server::session::client::subscriptions::Subscriptions;
+pub(crate) use crate::server::session::client::subscriptions::Subscriptions;
 
 /// The maximum length of the name of a channel or a pattern, in bytes.
 const MAX_NAME_BYTES: usize = 4_096;
@@ -53,7 +53,7 @@ pub(crate) fn changes_subscriptions(op: Op) -> bool {
 
 /// Returns an error if the client may not run this command while it is subscribed. Only RESP2 clients are restricted,
 /// because they cannot tell replies from published messages.
-pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
+pub(crate) fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     if client.subscriptions.count() == 0 || client.protocol == Protocol::Resp3 {
         return None;
     }
@@ -164,7 +164,7 @@ pub(super) fn run_pubsub(spec: &Spec, args: &[&[u8]], is_standalone: bool, share
 
 /// Publishes Sentinel's failover messages, which inform the subscribed clients that a new leader has replaced the
 /// member `before`.
-pub fn announce(before: Id, shared: &Shared) {
+pub(crate) fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
         let mut registry = shared.keyspace().channels();
         registry.announcements += usize::from(registry.publish(channel.as_bytes(), text.as_bytes()) > 0);
@@ -262,7 +262,7 @@ impl PushBudget {
 /// Returns the indices of the connections that must be closed, because their unread messages take too much memory, or
 /// because the keyspace has dropped a notification for them. The keyspace drops notifications if there are too many at
 /// once, or while this member catches up.
-pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
+pub(crate) fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let mut budget = PushBudget::new(shared);
     let (mut registry, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
     for (connection_id, reason) in std::mem::take(&mut registry.missed) {

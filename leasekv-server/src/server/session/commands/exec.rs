@@ -90,7 +90,7 @@ impl Transaction {
 
     /// Runs the queued commands about the server and the connection, and replaces each one by its reply. A `CONFIG SET`
     /// of `notify-keyspace-events` is replaced by a write instead, because that setting is replicated.
-    pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
+    pub(crate) fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
         self.replace_server_commands(|spec, args, packed| {
             let mut output = Output::with_idle_capacity(0);
             let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);

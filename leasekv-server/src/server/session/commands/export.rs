@@ -40,7 +40,7 @@ use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
 /// The internal Redis command with which `leasekv-server --dump` fetches a server's keys.
-pub const COMMAND: &str = "LEASEKV.DUMP";
+pub(crate) const COMMAND: &str = "LEASEKV.DUMP";
 
 /// An export fails if the receiver reads nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +52,7 @@ const CHUNK_BYTES: usize = 1 << 18;
 /// # Errors
 ///
 /// If the directory cannot be accessed.
-pub fn directory_id(directory: &Path) -> io::Result<String> {
+pub(crate) fn directory_id(directory: &Path) -> io::Result<String> {
     let found = fs::metadata(directory)?;
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
@@ -72,7 +72,7 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
 /// # Errors
 ///
 /// The error to reply with.
-pub fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     match args[1..] {
         [b"DIRECTORY", wanted] => {
             check_directory(wanted, shared)?;
@@ -154,7 +154,7 @@ pub(crate) fn abort_all() -> bool {
 
 /// If the client has requested an export, starts a thread that sends the keys. The caller must have removed the
 /// connection from [`Connections`](crate::server::session::connections::Connections).
-pub fn send(connection: Connection, registry: &Registry) {
+pub(crate) fn send(connection: Connection, registry: &Registry) {
     let Connection { remote: Remote::Client(mut client), mut stream, id, from, since, .. } = connection else {
         return;
     };

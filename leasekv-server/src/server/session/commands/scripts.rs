@@ -28,7 +28,7 @@ fn name_position(args: &[&[u8]]) -> usize {
 
 /// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten to `EVAL`.
 /// Returns `None` if the script is not cached, or for any other command.
-pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
+pub(crate) fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
     // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
     // running a command at most once.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
@@ -42,7 +42,7 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
 }
 
 /// Replaces the SHA-1 in a request by the text of the script.
-pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
+pub(crate) fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
     let position = name_position(args);
     let mut args = Args::from(args);
     args[position] = b"eval";
@@ -64,7 +64,7 @@ pub(super) fn restore_name(args: &mut [&[u8]]) {
 /// Whether a `SCRIPT` subcommand must be submitted to the member instead of being answered at once. The member runs it
 /// in order with the connection's reads and writes. The leader appends `SCRIPT LOAD` and `SCRIPT FLUSH` to the log, so
 /// that they reach all members. `SCRIPT EXISTS` is submitted if it could otherwise miss an earlier `SCRIPT LOAD`.
-pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
+pub(crate) fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
     let member = shared.member();
     let is_ordered = match spec.op {
         Op::ScriptLoad | Op::ScriptFlush => true,

@@ -42,7 +42,7 @@ const STOPPED: Error = Error::constant(STOPPED_REPLY);
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now. Also records
 /// in `client` whether the request needs the leader and is being redirected.
-pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
+pub(crate) fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let needs_leader = client.needs_leader_for(spec);
     client.needs_leader |= needs_leader;
     let is_redirected = needs_leader && shared.member().is_following();

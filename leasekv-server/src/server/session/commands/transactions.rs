@@ -25,7 +25,7 @@ use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-pub use crate::server::session::client::transaction::{Transaction, discarded};
+pub(crate) use crate::server::session::client::transaction::{Transaction, discarded};
 
 /// The maximum total length of one client's watched keys, in bytes. They are sent in the same Raft message as the
 /// client's transaction.
@@ -77,7 +77,7 @@ pub(super) fn discard(client: &mut Client) -> Result<(), Error> {
 /// # Errors
 ///
 /// If no transaction has begun.
-pub fn end(client: &mut Client) -> Result<Box<Transaction>, Error> {
+pub(crate) fn end(client: &mut Client) -> Result<Box<Transaction>, Error> {
     let transaction = client.transaction.take();
     transaction.ok_or(Error::constant("ERR EXEC without MULTI"))
 }
@@ -114,7 +114,7 @@ pub(super) fn watch(
 /// # Errors
 ///
 /// If a transaction has begun, or the client would watch too many keys.
-pub fn check_watch(client: &Client, args: &[&[u8]]) -> Result<bool, Error> {
+pub(crate) fn check_watch(client: &Client, args: &[&[u8]]) -> Result<bool, Error> {
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
@@ -134,7 +134,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]]) -> Result<bool, Error> {
 
 /// Removes a client's watches from the replicated state. There is no separate request for that. Instead, this submits a
 /// transaction with these watches and no commands, because applying a transaction removes its watches.
-pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
+pub(crate) fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     submit_unwatch(member::NOBODY_DIRECT, watches, member, now);
 }
 
@@ -169,7 +169,7 @@ fn submit_unwatch(connection: member::ConnectionId, watches: &[u8], member: &mut
 ///
 /// If the command is not allowed in a transaction, or if this member would refuse it now, for example because it is not
 /// the leader. `EXEC` will then run nothing.
-pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
+pub(crate) fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     let Some(mut transaction) = client.transaction.take() else {
         return Err(NOT_ALLOWED);
     };
@@ -212,7 +212,7 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
 ///
 /// An invalid `EXEC` ends the transaction and all watches. Any other invalid request inside a transaction makes its
 /// `EXEC` run nothing.
-pub fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member, now: Time) -> Error {
+pub(crate) fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member, now: Time) -> Error {
     if name.eq_ignore_ascii_case(b"exec") {
         client.transaction = None;
         let watches = client.take_watches();
@@ -229,7 +229,7 @@ pub fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member
 ///
 /// A transaction must not run with parts missing. So if the command was `WATCH` or `MULTI`, or was inside a
 /// transaction, the next `EXEC` aborts.
-pub fn note_refusal(client: &mut Client, name: &[u8]) {
+pub(crate) fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,

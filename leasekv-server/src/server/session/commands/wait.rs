@@ -10,7 +10,7 @@ use crate::server::session::client::wait::Copies;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-pub use crate::server::session::client::wait::Wait;
+pub(crate) use crate::server::session::client::wait::Wait;
 
 /// Starts the client's wait. The event loop finishes it by calling [`end`].
 pub(super) fn begin(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {

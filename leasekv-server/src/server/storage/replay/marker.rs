@@ -30,7 +30,7 @@ use leasekv::disk::header;
 
 /// Keeps the record up to date. Errors are ignored, because the record is only a hint: the directory may be read-only.
 #[derive(Debug)]
-pub struct Marker {
+pub(crate) struct Marker {
     path: PathBuf,
     /// The file, once it has been written.
     file: Option<File>,
@@ -52,7 +52,7 @@ pub struct Marker {
 impl Marker {
     /// Creates a marker for a server. It removes an earlier process's record once the entry in that record has been
     /// applied.
-    pub fn for_server(directory: &Path) -> Marker {
+    pub(crate) fn for_server(directory: &Path) -> Marker {
         Marker {
             path: directory.join(LOCK),
             file: None,
@@ -65,7 +65,7 @@ impl Marker {
     }
 
     /// Creates a marker for `--dump` or `member recover`. It restores the file when it is dropped.
-    pub fn for_command(settings: &Settings) -> Marker {
+    pub(crate) fn for_command(settings: &Settings) -> Marker {
         let path = settings.data.join(LOCK);
         let modified = fs::metadata(&path).and_then(|it| it.modified());
         let mut marker = Marker::for_server(&settings.data);
@@ -75,12 +75,12 @@ impl Marker {
     }
 
     /// Makes the marker record no entry after `last`.
-    pub fn stop_after(&mut self, last: Index) {
+    pub(crate) fn stop_after(&mut self, last: Index) {
         self.last = last;
     }
 
     /// Removes the record, and does not restore the original file.
-    pub fn clear(mut self) {
+    pub(crate) fn clear(mut self) {
         self.original = None;
         let _ = self.file().map(|file| file.set_len(0));
     }
@@ -160,7 +160,7 @@ fn read(directory: &Path) -> Vec<Index> {
 
 /// Returns a warning if the last replay of this directory stopped while it was applying an entry, unless `settings`
 /// skips that entry. The warning has the entry's index and the commands that skip it.
-pub fn warning(settings: &Settings) -> Option<String> {
+pub(crate) fn warning(settings: &Settings) -> Option<String> {
     let record = read(&settings.data);
     let failed = record.last()?;
     // If the file is locked, the process that wrote the record is still running, so the record does not indicate a

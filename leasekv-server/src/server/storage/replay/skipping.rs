@@ -27,7 +27,7 @@ const MAX_WORD_BYTES: usize = 100;
 
 /// The result of searching a stored log for the entries to skip.
 #[derive(Debug, Default)]
-pub struct Found {
+pub(crate) struct Found {
     /// The last entry that the snapshot covers.
     pub snapshot: Index,
     /// The last entry of the log.
@@ -48,7 +48,7 @@ impl Found {
     /// # Errors
     ///
     /// An error message: the directory cannot be read.
-    pub fn read(path: &Path, identity: &Identity, wanted: &BTreeSet<Index>) -> Result<Found, String> {
+    pub(crate) fn read(path: &Path, identity: &Identity, wanted: &BTreeSet<Index>) -> Result<Found, String> {
         let (mut found, options) = (Found::default(), identity.starting());
         let visit = |item: RecoveredItem<'_>| {
             match item {
@@ -96,7 +96,7 @@ impl Found {
     /// # Errors
     ///
     /// An error message: why the entry cannot be skipped.
-    pub fn describe(&self, index: Index) -> Result<String, String> {
+    pub(crate) fn describe(&self, index: Index) -> Result<String, String> {
         let reason = match self.entries.get(&index) {
             Some(Payload::Command(batch)) if !batch.writes().is_empty() || batch.part().is_some() => {
                 return Ok(describe(index, batch));
@@ -203,7 +203,7 @@ fn format_request(args: &[&[u8]]) -> String {
 }
 
 /// Quotes and escapes the beginning of a key or an argument.
-pub fn quoted(word: &[u8]) -> String {
+pub(crate) fn quoted(word: &[u8]) -> String {
     let (start, rest) = word.split_at(word.len().min(MAX_WORD_BYTES));
     let start = start.escape_ascii().to_string().replace("\\'", "'");
     format!("\"{start}\"{}", if rest.is_empty() { "" } else { "…" })
