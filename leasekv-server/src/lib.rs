@@ -13,15 +13,15 @@
 //! | --- | --- | --- |
 //! | `budget` | limits that the simulation lowers | no |
 //! | `line_limit` | bounds the rate of the log's lines | no |
-//! | [`buffer`] | appends to large byte buffers | no |
-//! | [`trie`] | an ordered map that is cheap to copy | no |
-//! | [`rope`] | a sequence that is cheap to copy | no |
+//! | `buffer` | appends to large byte buffers | no |
+//! | `trie` | an ordered map that is cheap to copy | no |
+//! | `rope` | a sequence that is cheap to copy | no |
 //! | [`redis`] | Redis requests, replies and the keyspace | no |
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
 //! | `tools` | the operator's tools: `--dump`, `status`, `member` and `import` | yes |
-//! | [`launcher`] | `./run cluster`: starts several servers on this machine and shows their status | yes |
-//! | [`command_line`] | the subcommands and options of the program | yes |
+//! | `launcher` | `./run cluster`: starts several servers on this machine and shows their status | yes |
+//! | `command_line` | the subcommands and options of the program | yes |
 //! | `program` | runs what the command line asks for | yes |
 //!
 //! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.

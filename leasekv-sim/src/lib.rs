@@ -8,17 +8,17 @@
 //!
 //! | module | contents | I/O |
 //! | --- | --- | --- |
-//! | [`input`] | opens the files that the program reads | yes |
+//! | `input` | opens the files that the program reads | yes |
 //! | [`protocol`] | the university course's protocol: participants, messages and their encoding | no |
 //! | [`fault`] | the kinds of faults: kills, pauses, partitions | no |
 //! | [`config`] | the settings of a run, its limits, and the seventeen tests | yes |
 //! | [`record`] | what happened in a run, as plain data | no |
 //! | [`world`] | the simulation: clients, network, faults | no |
-//! | [`verdict`] | judges a run by its records | no |
-//! | [`grading`] | the results for Gradescope and for continuous integration | no |
-//! | [`trace`] | a run as a file | no |
-//! | [`page`] | a run or a series of runs as an HTML page | no |
-//! | [`show`] | output for the terminal | yes |
+//! | `verdict` | judges a run by its records | no |
+//! | `grading` | the results for Gradescope and for continuous integration | no |
+//! | `trace` | a run as a file | no |
+//! | `page` | a run or a series of runs as an HTML page | no |
+//! | `show` | output for the terminal | yes |
 //! | [`drivers`] | running replicas: as processes in real time, or Python and embedded ones in virtual time | yes |
 //! | [`app`] | the command line and its commands | yes |
 

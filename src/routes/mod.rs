@@ -13,7 +13,7 @@
 //! It uses nothing of [`kv`](crate::kv), but is made for it. It knows that a follower can be an *answerer*, which owes
 //! clients their answers, and that reads can wait for a commit. `kv` tells it both
 //! ([`set_awaited`](Routes::set_awaited)), so that it keeps the answerer on its routes, polls it, and retries sooner
-//! for waiting reads. In turn, `kv` chooses and replaces answerers by [`end_of_next_route`](Routes::end_of_next_route)
+//! for waiting reads. In turn, `kv` chooses and replaces answerers by `end_of_next_route`
 //! and [`silence`](Routes::silence), and holds puts back while the leader [doubts its quorum](Routes::doubts_quorum).
 //!
 //! | file | content |

@@ -30,7 +30,7 @@ const PADDING_BYTES: usize = 16 << 10;
 
 /// A message between members that is not part of Raft. Any message may be lost, but a link does not reorder them.
 ///
-/// The variants that serde skips are [encoded](Self::encode) as parcels without requests.
+/// The variants that serde skips are encoded as parcels without requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// To the leader: requests for the log.
@@ -63,12 +63,12 @@ pub enum Message {
     Survey,
     /// From the leader: the response to `Survey`. For each member, the index of the last committed entry on its disk.
     Copies(Vec<(Id, Index)>),
-    /// From the leader: the keys that the scripts of [tracked](Parcel::tracked) requests have used. Each request is
+    /// From the leader: the keys that the scripts of tracked requests have used. Each request is
     /// identified by its run and its number.
     #[serde(skip)]
     Accesses { term: Term, all: Vec<(u64, u64, Accesses)> },
     /// To the other followers: a health report, which says that the sender is serving its clients. `has_delay` means
-    /// that it sees queueing delay on its link to the leader. See [`health`](super::health).
+    /// that it sees queueing delay on its link to the leader. See `health`.
     #[serde(skip)]
     HealthReport { term: Term, has_delay: bool },
     /// To the leader: a probe that is padded, so that it needs full-size packets.

@@ -19,7 +19,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`options`] | timeouts and limits, with their reasons |
-//! | [`peers`] | what is known about the other members: their versions, their directories, and whether they have data |
+//! | `peers` | what is known about the other members: their versions, their directories, and whether they have data |
 //! | `log` | the log, the keyspace that results from applying it, and when that may be read |
 //! | `clients` | waiting requests, replies, blocked clients, and client-side caching |
 //! | `message` | the messages between members, besides those of Raft |

@@ -343,7 +343,7 @@ impl Member {
     /// its client [disconnects](Self::note_client_disconnected).
     ///
     /// The driver must [submit](Self::submit) requests only while the member is
-    /// [`Open`](super::forwarding::Availability::Open). After an [expensive](crate::redis::Spec::is_costly) read, it
+    /// [`Open`](super::forwarding::Availability::Open). After an expensive read, it
     /// must hold back the connection's later requests until that read has run. Only further expensive reads may be
     /// submitted meanwhile.
     pub fn open_standalone(&mut self, connection: ConnectionId) {

@@ -13,9 +13,9 @@
 //! | `op` | the commands that need special handling |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
 //! | `gate` | finds the requests that need a later version of the log |
-//! | [`marks`] | the encoding of the places and replies of forwarded requests in the log |
+//! | `marks` | the encoding of the places and replies of forwarded requests in the log |
 //! | `rights` | named users, and what they may do |
-//! | [`about`] | the replies to COMMAND and HELP |
+//! | `about` | the replies to COMMAND and HELP |
 //! | [`statistics`] | the counts and durations of commands, and the slow log |
 //! | [`reply`], [`errors`] | the encoding of replies, and the errors |
 //! | [`request_limits`] | the limits for the time and the memory of one request |
@@ -25,7 +25,7 @@
 //! | `sketch` | the values of HyperLogLog |
 //! | [`channels`] | the subscribers of channels |
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
-//! | `number`, [`glob`] | parses numbers and patterns |
+//! | `number`, `glob` | parses numbers and patterns |
 //! | `rng` | random numbers for reads and scripts |
 //! | `decimal` | adds decimal numbers |
 

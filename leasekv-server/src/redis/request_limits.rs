@@ -5,7 +5,7 @@
 //!
 //! Memory has two limits. The *working memory* is a count of what the request holds, with a limit that follows from
 //! `--max-memory`. But the count misses some things, such as the old values that are kept to undo the request, and the
-//! process may have less memory left. So a request also stops when the [measured](ProcessMemory) size of the process
+//! process may have less memory left. So a request also stops when the measured size of the process
 //! nears its limit.
 
 use std::cell::Cell;

@@ -9,11 +9,11 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`config`] | the options and their checked values |
-//! | [`storage`] | the data directory |
+//! | `storage` | the data directory |
 //! | [`backup`] | the format of backups |
 //! | [`process`] | the process and its network: the member, its clocks, TLS, and the links to the other members |
-//! | [`session`] | a client's session: its connection, its requests and their commands |
-//! | [`outbound`] | a blocking client of other servers, with which a server founds or joins a cluster |
+//! | `session` | a client's session: its connection, its requests and their commands |
+//! | `outbound` | a blocking client of other servers, with which a server founds or joins a cluster |
 //! | [`event_loop`] | the loop that drives all of these |
 
 pub mod backup;

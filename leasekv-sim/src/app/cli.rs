@@ -8,7 +8,7 @@
 //! | 128 + n | ended by signal n |
 //! | 141 | the output is not read any more |
 //!
-//! The options `--check` and `--disk` have their own exit statuses; see [`check`] and [`disk`].
+//! The options `--check` and `--disk` have their own exit statuses; see `check` and `disk`.
 //!
 //! Code that runs simulations belongs in other modules.
 

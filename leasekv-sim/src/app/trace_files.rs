@@ -25,7 +25,7 @@ impl TraceFiles {
         self.trace.is_some() || self.report.is_some()
     }
 
-    /// Like [`TraceFiles::save`]. Only the page gets `code`.
+    /// Writes the requested files. Only the page gets `code`.
     pub(super) fn save_with_code(self, trace: &Trace, code: Option<Code<'_>>, written: &mut Written) {
         if let Some(target) = self.trace {
             let trace = allowed_in(&target, trace);

@@ -74,7 +74,7 @@ pub struct Config {
     pub seed: Option<u64>,
     /// The planned events, such as kills and partitions, sorted by time.
     pub events: Vec<PlannedEvent>,
-    /// The grading thresholds `[bonus, full credit, partial credit]` for each metric in [`Metric::ALL`].
+    /// The grading thresholds `[bonus, full credit, partial credit]` for each metric in `Metric::ALL`.
     pub benchmarks: [[f64; 3]; 4],
     /// The largest tolerated share of gets without an answer, from 0 to 1.
     pub maximum_get_fail_fraction: f64,

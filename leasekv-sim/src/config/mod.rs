@@ -4,14 +4,14 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `file` | reads a whole config file into a [`Config`] |
-//! | [`built_in`] | the config files that the program contains |
+//! | `built_in` | the config files that the program contains |
 //! | `events` | faults at a fixed time |
 //! | `disk` | faults of the replicas' disks |
 //! | `faults` | network and clock faults that last for the whole run |
 //! | `metric` | the metrics by which runs are judged |
 //! | `repeated_keys` | finds the keys that a file has twice |
 //! | `section` | reads one object of a config file: types, ranges, error messages |
-//! | [`suite`] | the seventeen tests: their order, groups and descriptions |
+//! | `suite` | the seventeen tests: their order, groups and descriptions |
 //! | `warnings` | what a valid config asks for in vain |
 //!
 //! This module must not depend on how a run proceeds, nor on how it is judged.

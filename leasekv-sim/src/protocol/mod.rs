@@ -2,9 +2,9 @@
 //!
 //! | file | contents | must not depend on |
 //! | --- | --- | --- |
-//! | [`roster`] | the IDs of replicas and clients | which replicas are alive or lead |
+//! | `roster` | the IDs of replicas and clients | which replicas are alive or lead |
 //! | [`message`] | requests, answers and messages between replicas, as data | how messages are encoded |
-//! | [`datagram`] | encodes and decodes messages as JSON | what messages mean, where they come from |
+//! | `datagram` | encodes and decodes messages as JSON | what messages mean, where they come from |
 //! | `python` | accepts `NaN` and `Infinity`, as Python does | how the parsed values are used |
 //! | `stderr` | finds the error in the output of a crashed replica | how the output is read |
 //!

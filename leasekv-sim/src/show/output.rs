@@ -54,7 +54,7 @@ pub(crate) fn report(report: &Report, output_shown: bool, paint: Paint) -> Strin
     checks((report, &report.causes), Told::All, output_shown, paint) + &verdict((report, &report.causes), paint)
 }
 
-/// The part of a [`report`] above its verdict.
+/// The part of a single run's report above its verdict.
 pub(crate) fn checks(run: (&Report, &[Diagnosis]), told: Told, output_shown: bool, paint: Paint) -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
@@ -62,7 +62,7 @@ pub(crate) fn checks(run: (&Report, &[Diagnosis]), told: Told, output_shown: boo
     text
 }
 
-/// The end of a [`report`]. An interrupted run has none.
+/// The end of a single run's report. An interrupted run has none.
 pub(crate) fn verdict((report, causes): (&Report, &[Diagnosis]), paint: Paint) -> String {
     let mut text = String::new();
     if report.complete {

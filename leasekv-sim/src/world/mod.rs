@@ -5,18 +5,18 @@
 //!
 //! | file | contents | must never |
 //! | --- | --- | --- |
-//! | [`simulation`] | the whole simulation: it passes messages on, makes requests and executes events | judge a run |
-//! | [`interface`] | the interface to a driver: inputs and actions | |
+//! | `simulation` | the whole simulation: it passes messages on, makes requests and executes events | judge a run |
+//! | `interface` | the interface to a driver: inputs and actions | |
 //! | `output` | the actions for the driver, and the records of a run | influence a run |
-//! | [`turn`] | the state of a turn, which is a round of the simulator's main loop | route or fire anything |
-//! | [`replica_states`] | which replicas are alive, paused or ignored | depend on the reasons |
-//! | [`client`] | the clients' requests, and their reactions to answers | send anything |
-//! | [`network`] | which messages are lost or blocked | deliver anything |
-//! | [`message_faults`] | which messages are delayed or duplicated | deliver anything |
+//! | `turn` | the state of a turn, which is a round of the simulator's main loop | route or fire anything |
+//! | `replica_states` | which replicas are alive, paused or ignored | depend on the reasons |
+//! | `client` | the clients' requests, and their reactions to answers | send anything |
+//! | `network` | which messages are lost or blocked | deliver anything |
+//! | `message_faults` | which messages are delayed or duplicated | deliver anything |
 //! | `storm` | when the retries of a storm are passed on | drop or reorder messages between replicas |
-//! | [`schedule`] | the times of requests and events | depend on what they do |
-//! | [`put_tracker`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
-//! | [`observer`] | collects observations that help to explain the result | influence anything |
+//! | `schedule` | the times of requests and events | depend on what they do |
+//! | `put_tracker` | detects puts acknowledged before a quorum could have confirmed them | influence anything |
+//! | `observer` | collects observations that help to explain the result | influence anything |
 //! | `failures` | describes the attempts that count as failures, and the slowest request | influence anything |
 //! | [`random`] | one stream of random numbers for each purpose, all from one seed | share a stream |
 //!

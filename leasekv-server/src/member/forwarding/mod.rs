@@ -12,7 +12,7 @@
 //!
 //! The member to which the client is connected is the request's *origin*. It numbers its writes, and sends them to the
 //! leader in batches called *parcels*. A *run* is a sequence of such numbers, which has a random ID and belongs to one
-//! term. Before the writes, the leader logs [*marks*](crate::redis::marks): pseudo-commands that change no data, and
+//! term. Before the writes, the leader logs *marks*: pseudo-commands that change no data, and
 //! name the run and the number. The origin recognizes its writes by these marks when it applies the log, and replies
 //! then. So the reply does not depend on the leader staying alive. The leader is itself the origin for the clients of
 //! its standalone port.

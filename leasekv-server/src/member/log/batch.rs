@@ -37,7 +37,7 @@ pub struct Batch {
     /// In log format 1, timestamps come from the leader's wall clock. In later formats, they advance with its monotonic
     /// clock.
     pub at_ms: u64,
-    /// Any metadata [`Record`]s, followed by the [encoded](crate::redis::pack) write requests. There may be no
+    /// Any metadata `Record`s, followed by the [encoded](crate::redis::pack) write requests. There may be no
     /// requests, because even an idle leader appends entries to renew its lease and to expire keys.
     #[serde(with = "bytes")]
     pub requests: Arc<[u8]>,
@@ -160,7 +160,7 @@ impl Batch {
         })
     }
 
-    /// The [cluster's ID](Record::ClusterId), if this batch sets it.
+    /// The cluster's ID, if this batch sets it.
     pub fn cluster_id(&self) -> Option<u64> {
         self.records().find_map(|record| match record {
             Record::ClusterId(id) => Some(id),
@@ -168,7 +168,7 @@ impl Batch {
         })
     }
 
-    /// The number in this batch's [checkpoint](Record::Checkpoint), if it has one.
+    /// The number in this batch's checkpoint, if it has one.
     pub fn checkpoint(&self) -> Option<u64> {
         self.records().find_map(|record| match record {
             Record::Checkpoint(id) => Some(id),
@@ -213,7 +213,7 @@ impl Batch {
         }
     }
 
-    /// Returns the unpacked requests in order, without [marks](crate::redis::marks), the pseudo-commands that show
+    /// Returns the unpacked requests in order, without marks, the pseudo-commands that show
     /// where a client's request begins or ends.
     ///
     /// # Panics

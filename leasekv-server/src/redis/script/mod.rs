@@ -9,7 +9,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `engine` | the interpreter for scripts that run once |
-//! | `legacy` | the interpreter for old log entries, with its [`budget`] |
+//! | `legacy` | the interpreter for old log entries, with its `budget` |
 //! | [`cache`] | the texts of scripts by their SHA-1 |
 //! | `header` | the first line of a script: `#!lua flags=…` |
 //! | `functions` | libraries of functions |

@@ -10,7 +10,7 @@
 //! | [`requests`] | converts a snapshot of the keyspace to requests |
 //! | `label` | says when and from where a backup was made |
 //! | `seal` | adds the count and the checksum |
-//! | [`reading`] | reads a backup, and verifies that it is complete and unmodified |
+//! | `reading` | reads a backup, and verifies that it is complete and unmodified |
 
 pub(crate) mod label;
 pub(crate) mod reading;

@@ -10,7 +10,7 @@
 //! order. The simulation in the unit tests calls the same function.
 //!
 //! An expensive command can make a turn take seconds. During such a *long turn*, the thread in
-//! [`keep_alive`](super::process::keep_alive) sends heartbeats, so that the other members do not consider this one
+//! `keep_alive` sends heartbeats, so that the other members do not consider this one
 //! failed. The server reads nothing during that time, so it does not count the turn's duration towards the timeouts of
 //! peers and clients.
 //!

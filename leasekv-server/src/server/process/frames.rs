@@ -6,7 +6,7 @@
 //! 1. The connecting member sends a frame with a [`Hello`] and a [`Handshake`]. They identify the member, and describe
 //!    its data directory, so that the peer can refuse a member that has lost data or belongs to another cluster.
 //! 2. The peer replies with one frame, a [`Response`].
-//! 3. Each further frame is a [`Frame`], with [checksums](super::checksums). The two highest bits of the length select
+//! 3. Each further frame is a [`Frame`], with [checksums]. The two highest bits of the length select
 //!    its kind. The peer sends only single bytes back, as acknowledgements (see [`liveness`](super::liveness)).
 //!
 //! A reader ignores bytes after the last field that it knows, so the protocol is extended by appending fields to a

@@ -9,30 +9,30 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `kernel` | sets TCP timeouts, and reads memory statistics |
-//! | [`signals`] | receives signals as events |
+//! | `signals` | receives signals as events |
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
-//! | [`clock`] | the member's clock, which counts suspended time |
-//! | [`machine`] | resource limits, CPU times and thread priorities |
+//! | `clock` | the member's clock, which counts suspended time |
+//! | `machine` | resource limits, CPU times and thread priorities |
 //! | `memory` | measures how much memory the process has left |
 //! | [`logging`] | writes the log without blocking |
-//! | [`service`] | reports the result of startup to systemd |
-//! | [`stream`] | a socket with or without TLS, and the buffer for its output |
+//! | `service` | reports the result of startup to systemd |
+//! | `stream` | a socket with or without TLS, and the buffer for its output |
 //! | `checksums` | detects frames that were corrupted in transit |
-//! | [`frames`] | the protocol between members |
-//! | [`liveness`] | decides when a connection between members is dead |
+//! | `frames` | the protocol between members |
+//! | `liveness` | decides when a connection between members is dead |
 //! | `digest` | hashes the keyspace for `member verify` |
-//! | [`checkpoints`] | keeps frozen copies of the keyspace for `member verify` |
+//! | `checkpoints` | keeps frozen copies of the keyspace for `member verify` |
 //! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
-//! | [`problem`] | the reasons why a member is not ready |
+//! | `problem` | the reasons why a member is not ready |
 //! | `readiness` | decides whether a member is ready, and which reason it reports |
-//! | [`node`] | the member with its data directory and clocks |
+//! | `node` | the member with its data directory and clocks |
 //! | `bootstrap_risk` | warns of options that can lead to a split brain |
 //! | `x509` | reads the fields of certificates |
 //! | `expiry` | computes the validity period of a certificate chain |
 //! | `algorithms` | finds the algorithms in certificates that cannot be verified |
-//! | [`tls`] | certificates and keys |
-//! | [`links`] | the connections that this member opens to the others |
-//! | [`keep_alive`] | sends heartbeats while a long command blocks the event loop |
+//! | `tls` | certificates and keys |
+//! | `links` | the connections that this member opens to the others |
+//! | `keep_alive` | sends heartbeats while a long command blocks the event loop |
 //! | `messages` | passes messages between the node and its connections |
 
 mod algorithms;

@@ -11,7 +11,7 @@
 //! | `translate` | converts between the replicas' messages and the simulator's |
 //! | `queue` | messages on their way to replicas |
 //! | `inboxes` | messages from replicas to the simulator |
-//! | [`speaker`] | tracks which replica is running, to label log messages |
+//! | `speaker` | tracks which replica is running, to label log messages |
 //! | `oversleep` | the delays with which the simulator wakes up |
 //! | `transcript` | everything that happens in a run, as text |
 //! | `recorder` | records the data for a trace |
