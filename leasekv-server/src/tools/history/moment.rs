@@ -66,6 +66,8 @@ impl Moment {
     fn parse(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Moment, String> {
         // Lines of the server's log begin with `[` and the time, and operators may copy both.
         let text = text.trim().trim_start_matches('[').to_lowercase();
+        // `00:00:00` is a span too, but means a time of day.
+        let is_past = |span: &Span| span.is_negative() || text.ends_with("ago");
         let time = if text == "now" {
             return Ok(Moment::Now);
         } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -73,7 +75,7 @@ impl Moment {
             return index.map(|index| Moment::Index(Index(index))).ok_or_else(|| EXPECTED.to_owned());
         } else if let Some(seconds) = text.strip_prefix('@') {
             Timestamp::strptime("%s%.f", seconds).ok()
-        } else if let Some(span) = text.parse::<Span>().ok().filter(|span| !span.is_positive()) {
+        } else if let Some(span) = text.parse::<Span>().ok().filter(is_past) {
             now.to_zoned(TimeZone::UTC).checked_add(span).ok().map(|time| time.timestamp())
         } else if let Ok(time) = text.parse() {
             if text.contains('[') && text.parse::<Zoned>().is_err() && !jiff::tz::db().is_definitively_empty() {
@@ -234,6 +236,7 @@ mod tests {
             ("2030-01-31 14:05", "has no zone"),
             ("2030-01-31", "has no zone"),
             ("14:05", "has no zone"),
+            ("00:00:00", "has no zone"),
             ("yesterday", "has no zone"),
             ("yesterday at noon UTC", "expected"),
             ("Thu Jan 31 14:05:00 UTC 2030", "expected"),
