@@ -87,8 +87,7 @@ pub(super) use origin::Origin;
 /// origin has sent, so that the leader can ask for lost parcels again.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// A flag in the serial number of a ReadIndex request that only asks for the leader's time. No read waits for the
-/// response, so the leader need not confirm its leadership first. Releases up to 0.9.0 ignore the flag, and confirm it
-/// anyway.
+/// response, so the leader need not confirm its leadership first.
 const ONLY_TIME: u64 = 1 << 63;
 
 /// Whether followers send probes to measure the [`health`](super::health) of their connection to the leader.
@@ -544,7 +543,8 @@ impl Forwarding {
             has_leader: self.is_linked,
             // A follower must also know the leader's time, or it could not detect a freeze. A leader has all committed
             // entries, so it counts as fresh even before its first commit since startup.
-            is_fresh: is_fresh && !awaits_time || core.consensus.is_leader() && !has_caught_up,
+            is_fresh: is_fresh && !awaits_time && core.has_served_version()
+                || core.consensus.is_leader() && !has_caught_up,
             can_serve: has_caught_up && core.has_served_version() && !is_stale_from_disk,
             has_stalled_request: self.origin.first_arrival().is_some_and(has_timed_out),
             is_degraded: self.health.leader_if_degraded().is_some(),

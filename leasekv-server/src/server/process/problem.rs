@@ -28,7 +28,8 @@ pub(crate) enum Problem {
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
-    /// The leader has not switched the log to a version in which requests are served.
+    /// This member has not applied the switch to a log version in which requests are served. Every new cluster passes
+    /// through this state.
     OldVersion,
     /// This member serves clients, but is not a voter. That is a problem only if it was started without `--learner`.
     Learner,
@@ -79,7 +80,7 @@ impl fmt::Display for Problem {
                 RefusedPeer(*missed)
             ),
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
-            Problem::OldVersion => f.write_str("the log has an old version, in which this release serves no requests. If this lasts, the leader runs an earlier release: start all members, and none with --hold-version"),
+            Problem::OldVersion => f.write_str("the cluster has not committed its log version yet. If this lasts, an earlier release leads: start all members, and none with --hold-version"),
             Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
             Problem::Unlinked(id) => write!(f, "this member and member {id} are not connected in both directions"),
             Problem::Starting => f.write_str("this server has just started, and waits for the other servers' answers"),

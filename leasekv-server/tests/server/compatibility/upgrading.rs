@@ -203,6 +203,29 @@ fn the_tools_of_each_release_work_with_the_servers_of_the_other() {
     }
 }
 
+#[test]
+#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn a_member_of_a_held_cluster_turns_clients_away_until_it_leads() {
+    let mut cluster = Cluster::unpacked("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[STANDALONE]);
+    select(&mut cluster, Release::Last);
+    (1..3).for_each(|position| cluster.spawn(position, &["--hold-version"]));
+    cluster.submit_with_retries(&["SET", "held", "1"]);
+    select(&mut cluster, Release::Current);
+    cluster.restart(0);
+    cluster.await_log(0, "an earlier release leads");
+    let mut reader = cluster.client(0);
+    reader.submit(&["READONLY"]);
+    assert!(matches!(reader.submit(&["GET", "held"]), Value::Error(text) if text.starts_with("LOADING")));
+    // An open port would pass a balancer's check, and then let the clients wait.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert!(!cluster.log(0).contains("applications can connect"));
+
+    cluster.run_member("transfer 1");
+    cluster.await_log(0, "applications can connect");
+    (0..2).for_each(|position| cluster.assert_has_switched(position));
+    cluster.run_member("verify");
+}
+
 /// Runs `update` while clients write, and checks that each of their writes has taken effect as promised.
 fn under_scripts_and_transactions(mut cluster: Cluster, update: impl Fn(&mut Cluster)) {
     let (addresses, is_over) = (&cluster.addresses(), &AtomicBool::new(false));
