@@ -47,7 +47,6 @@ const TARGETS: &[&str] = &[
 ///
 /// `env_logger` takes every unknown word for the name of a module, so a typing error would silently select nothing.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Filter(String);
 
 impl Filter {

@@ -106,8 +106,8 @@ impl Member {
     }
 
     /// Asks all members to keep a copy of their keys as of the same log index, so that the copies can be compared.
-    /// Returns `false` unless this member leads, and the log has version 5 or later. The request is lost if the leader
-    /// changes, or if this function is called again before the request is logged.
+    /// Returns `false` unless this member leads. The request is lost if the leader changes, or if this function is
+    /// called again before the request is logged.
     pub(crate) fn request_checkpoint(&mut self, id: u64) -> bool {
         self.proposer.request_checkpoint(id, &self.core)
     }

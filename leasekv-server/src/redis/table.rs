@@ -312,7 +312,7 @@ impl Spec {
 
     /// Whether this is FUNCTION LOAD, DELETE or FLUSH. The log gets internal writes in their place.
     pub(super) fn changes_libraries(&self) -> bool {
-        matches!(self.op, Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad) && self.kind == Kind::Write
+        matches!(self.op, Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad)
     }
 
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only

@@ -58,7 +58,6 @@ pub struct Leader {
 /// only the replica that was backed last leads. Without rivals, it shows as a claim that is never backed, although peers
 /// send messages meanwhile. Such a claim counts only if the run has no other.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Claims {
     /// At most `MAX_LEADERS` series of claims, in the order of their beginnings.
     series: Vec<Series>,

@@ -34,7 +34,6 @@ pub struct History {
 
 /// The beginning and the end of a snapshot.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Outline {
     pub meta: SnapshotMeta,
     pub first_piece: Vec<u8>,
@@ -44,7 +43,6 @@ pub struct Outline {
 
 /// What the log has, in the order in which it was written.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Logged<'a> {
     /// A frame with this number begins.
     Frame(u64),

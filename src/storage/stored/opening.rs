@@ -153,7 +153,6 @@ pub fn read_and_apply<F: Files, C: Storable, S: Recoverable<C>>(
 
 /// Which entries [`recover`] may apply to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Applying {
     /// As [`read`] does.
     Committed,
@@ -163,7 +162,6 @@ pub enum Applying {
 
 /// The reason why a replica's state cannot be recovered.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum RecoveryError {
     Open(OpenError),
     /// The files are whole, but hold no valid state.

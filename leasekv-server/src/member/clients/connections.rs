@@ -5,8 +5,7 @@
 //! - On the *direct* path (`direct.rs`), only the leader serves it. The request is held while there is no leader, and a
 //!   follower redirects it. A deposed leader closes the connection if the request may still commit.
 //! - On the [*forwarded*](crate::member::forwarding) path, the client's member passes the request to the leader, and
-//!   the client does not notice a failover. Clients of the standalone port use this path, unless the log version is too
-//!   old to support it.
+//!   the client does not notice a failover. Clients of the standalone port use this path.
 //!
 //! A connection's requests must run in order. So this module counts each connection's unanswered requests on each path,
 //! which shows whether a new request has to wait behind earlier ones.
@@ -15,7 +14,6 @@
 //!
 //! - The *standalone port* serves clients that expect a single Redis server, and so cannot follow a redirect. Other
 //!   clients use the `--listen` port.
-//! - The *log version* is the version of the log format that the cluster uses. It rises after an upgrade.
 //! - A forwarded request *runs at a log position* if it must wait until the log is applied up to the point that the
 //!   leader has given it. That is so for writes, and for the reads that must follow them.
 //! - A *trial* is the leader's tentative run of requests, before it logs the resulting writes.

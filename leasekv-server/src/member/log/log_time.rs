@@ -154,7 +154,7 @@ pub(crate) struct LogTime {
     ///
     /// The leader sets this to its own last index when it is elected, and again when the peer disconnects.
     restored_by_peers: BTreeMap<Id, Index>,
-    /// The random ID that the cluster gets if this member logs the switch to version 5.
+    /// The random ID that the cluster gets if this member logs its first switch of the version.
     new_cluster_id: u64,
 }
 

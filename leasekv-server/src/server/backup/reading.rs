@@ -95,7 +95,6 @@ pub(crate) fn check(from: impl BufRead) -> Result<u64, Flaw> {
 
 /// The key count of a verified backup, and its *label*, which says when and from where the backup was made.
 #[derive(Debug)]
-#[non_exhaustive]
 pub(crate) struct Summary {
     pub keys: u64,
     /// Printable lines with the backup's time, cluster, log index and origin. Empty for format 1, which has no label.

@@ -11,7 +11,6 @@ use crate::redis::rights::Users;
 
 /// The users of `--users-file`, as they were last read.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct UsersFile {
     pub(crate) path: PathBuf,
     pub(crate) users: Users,

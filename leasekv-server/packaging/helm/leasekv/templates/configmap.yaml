@@ -1,4 +1,3 @@
-{{- /* Pods of 0.10.0 mount a ConfigMap NAME-tools until they are replaced, and lack the files that this one names. */ -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

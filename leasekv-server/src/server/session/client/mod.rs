@@ -21,8 +21,6 @@
 //!   requests to the leader instead of redirecting clients.
 //! - An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 //! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
-//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
-//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
 //! - An *expensive read* can take far more time or memory than the size of its request suggests.
 //! - A *named user* is a user from `--users-file`.
 

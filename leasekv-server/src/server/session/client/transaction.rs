@@ -150,12 +150,8 @@ impl Transaction {
             Kind::Connection => 0,
             Kind::Read | Kind::Write => self.database,
         };
-        match (spec.op, spec.kind) {
-            // Until the cluster's log is upgraded to version 6, which adds functions, `FUNCTION FLUSH` only replies
-            // `OK`. The keyspace looks queued commands up by name, and would find the real `FUNCTION FLUSH`. So queue
-            // the finished reply instead, in the internal form `ECHO "" reply`.
-            (Op::FunctionFlush, Kind::Connection) => pack(&[b"echo", b"", b"+OK\r\n"], &mut self.packed),
-            _ if database == 0 => pack(args, &mut self.packed),
+        match database {
+            0 => pack(args, &mut self.packed),
             _ => pack(&with_prefix(database, args), &mut self.packed),
         }
         self.count += 1;

@@ -92,7 +92,7 @@ pub(super) fn answer(
         Op::Multi => transactions::begin(caller.client).map(|()| ok(caller))?,
         Op::Discard => transactions::discard(caller.client).map(|()| ok(caller))?,
         Op::Wait | Op::Waitaof => wait::answer(caller, spec, args, shared, now)?,
-        Op::Asking | Op::FunctionFlush | Op::Monitor | Op::Quit | Op::Unwatch => ok(caller),
+        Op::Asking | Op::Monitor | Op::Quit | Op::Unwatch => ok(caller),
 
         Op::ClientId => {
             let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
@@ -169,7 +169,7 @@ pub(super) fn answer(
         // `run` answers the following ones.
         | Op::LeasekvDump | Op::LeasekvMember | Op::SentinelFailover
         // The following ones are submitted to the member.
-        | Op::Exec | Op::Watch | Op::FunctionDelete | Op::FunctionLoad
+        | Op::Exec | Op::Watch | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad
         | handler_ops!() | read_ops!() | write_ops!() | internal_ops!() => {
             caller.reply(|reply| redis::answer_command(spec, args, reply));
         }

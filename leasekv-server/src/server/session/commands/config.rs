@@ -85,8 +85,7 @@ impl IntegerSetting {
 ///
 /// - The settings in [`INTEGER_SETTINGS`] are changed here.
 /// - `notify-keyspace-events` is only validated here. It is replicated, so the caller must submit the [new
-///   value](new_event_setting) as a write. Older releases cannot apply that write, so the setting is refused unless all
-///   members support version 5 of the Raft log's format.
+///   value](new_event_setting) as a write.
 /// - The settings in [`ENCODINGS`] accept any value, and are ignored.
 /// - All other settings are immutable, and accept only their current value.
 pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
