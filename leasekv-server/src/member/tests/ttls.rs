@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::machines::{HOUR, Machines, SECOND, upgraded_cluster};
+use super::machines::{HOUR, Machine, Machines, SECOND, upgraded_cluster};
 use crate::member::forwarding::Message;
 use leasekv::id::Id;
 
@@ -35,6 +35,18 @@ fn the_switch_comes_before_the_first_request_in_an_entry_of_its_own() {
         let first = batches.find(|it| it.version().is_some() || !it.writes().is_empty()).expect("an entry");
         assert!(first.version() == Some(8) && first.cluster_id().is_some() && first.writes().is_empty());
     }
+}
+
+#[test]
+fn no_member_is_readable_before_the_switch() {
+    let mut machines = Machines::new(3);
+    for _ in 0..20_000 {
+        machines.run(Duration::from_micros(100));
+        for member in machines.members.iter().map(Machine::member) {
+            assert!(member.version() == 8 || !member.is_readable(member.consensus().now()));
+        }
+    }
+    assert_eq!(machines.versions(), [8; 3]);
 }
 
 #[test]

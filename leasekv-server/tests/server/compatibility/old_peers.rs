@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use crate::addresses::free_addresses;
 use crate::cluster::{Cluster, wait_until};
@@ -50,7 +51,7 @@ fn a_peer_without_checksums_is_refused_in_both_directions_and_changes_nothing() 
     assert!(reason.starts_with(TOO_OLD) && reason.contains("Upgrade all members to 0.11.0 first"), "{reason}");
     cluster.await_log(0, &reason);
 
-    let mut links = Vec::new();
+    let (mut links, began) = (Vec::new(), Instant::now());
     wait_until("it gives up its link", || {
         if let Ok((mut link, _)) = listener.accept() {
             // The attempt may have timed out already.
@@ -59,6 +60,10 @@ fn a_peer_without_checksums_is_refused_in_both_directions_and_changes_nothing() 
         }
         cluster.log(0).contains(&format!("no link to member 0001 at {}: {TOO_OLD}", addresses[1])).then_some(())
     });
+    // A peer that refuses is asked again after 10 s. An unreachable one would be asked at once.
+    while listener.accept().is_ok() {}
+    std::thread::sleep(Duration::from_secs(2));
+    assert!(listener.accept().is_err() || began.elapsed() >= Duration::from_secs(10));
     let log = cluster.log(0);
     assert!(["has connected", "linked to", "member 0001 has data"].iter().all(|text| !log.contains(text)));
     assert!(files(&cluster.data_dir(0)) == before);

@@ -110,6 +110,10 @@ fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     assert!(it.sync_wait_seconds(old) >= 5.0);
     it.cluster.await_log(old, "not ready: the disk hangs");
     it.await_listed(old, "follower  disk hangs");
+    // `status` finds the majority by these fields.
+    let fields = format!("address={},role=follower,reachable=1,working=0", it.cluster.address(old));
+    let info = || it.cluster.leader_client().submit(&["INFO", "replication"]).text();
+    wait_until("it counts for no majority", || info().contains(&fields).then_some(()));
     assert_eq!(it.cluster.submit_with_retries(&["SET", "a", "2"]), Value::ok());
     [1, 2].into_iter().for_each(|step| it.await_ready((old + step) % 3, "200 OK"));
 
