@@ -105,7 +105,7 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     let mut three = Member::start(3, &three.metadata, 8);
     three.peers.offered_version = FIRST_VERSION;
     assert!(three.link(&mut one));
-    assert_eq!(one.peers.version(), 0);
+    assert_eq!(one.peers.version(), FIRST_VERSION);
     let alone =
         Peers::start(&Members::new(Id(1), &[]), String::new(), 2, &Metadata::new(), NOW).expect("nothing is kept");
     assert_eq!(alone.version(), 2);
