@@ -578,6 +578,7 @@ impl Node {
             has_log: member.has_log(),
             has_cluster_id: peers.committed_id().is_some(),
             has_served_version: member.has_served_version(),
+            may_all_switch: LogVersion::new(peers.version()) >= LogVersion::OLDEST_SERVED,
             is_voter: member.is_voter(),
             may_be_learner: self.may_be_learner,
             was_ready: self.was_ready,

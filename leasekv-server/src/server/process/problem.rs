@@ -28,8 +28,8 @@ pub(crate) enum Problem {
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
-    /// This member has not applied the switch to a log version in which requests are served. Every new cluster passes
-    /// through this state.
+    /// This member has not applied the switch to a log version in which requests are served, and some member does
+    /// not offer that version.
     OldVersion,
     /// This member serves clients, but is not a voter. That is a problem only if it was started without `--learner`.
     Learner,

@@ -32,6 +32,8 @@ pub(super) struct Facts<'a> {
     pub has_cluster_id: bool,
     /// Whether this member has applied the switch to a log version in which requests are served.
     pub has_served_version: bool,
+    /// Whether all members are known to offer that version.
+    pub may_all_switch: bool,
     pub is_voter: bool,
     /// Whether `--learner` is set, so that the member may be ready although it is not a voter.
     pub may_be_learner: bool,
@@ -92,8 +94,13 @@ impl Facts<'_> {
 
     /// The reason for not being ready that follows from Raft and the connections alone, if any.
     pub(super) fn problem(&self) -> Option<Problem> {
-        let old_version = (!self.has_served_version).then_some(Problem::OldVersion);
-        self.serving_problem().or(old_version).or_else(|| self.quorum_problem())
+        // Every new cluster passes through the switch. It can stay away only under a leader of the last release.
+        let unswitched = match self.role {
+            Role::Follower { .. } if !self.may_all_switch => Problem::OldVersion,
+            Role::Follower { .. } => Problem::Behind,
+            Role::Leader { .. } | Role::Leaderless => Problem::NoLeader(None),
+        };
+        self.serving_problem().or((!self.has_served_version).then_some(unswitched)).or_else(|| self.quorum_problem())
     }
 
     /// Whether a peer has rejected this member's handshake.
@@ -159,6 +166,7 @@ mod tests {
         has_log: true,
         has_cluster_id: true,
         has_served_version: true,
+        may_all_switch: true,
         is_voter: true,
         may_be_learner: false,
         was_ready: true,
@@ -176,7 +184,8 @@ mod tests {
     #[test]
     fn no_member_is_ready_before_the_switch_to_a_served_version() {
         let old = Facts { has_served_version: false, ..READY };
-        assert_eq!(old.problem(), Some(Problem::OldVersion));
+        assert_eq!(old.problem(), Some(Problem::Behind));
+        assert_eq!(Facts { may_all_switch: false, ..old }.problem(), Some(Problem::OldVersion));
         assert_eq!(Facts { role: Role::Leaderless, ..old }.problem(), Some(Problem::NoLeader(None)));
     }
 
