@@ -55,7 +55,8 @@ const NUMBERS: &[&str] = &[
     "(S):len()",
     "table.getn(T)",
     "math.ceil(N)",
-    "redis.call('incrby',KEYS[1],L)",
+    // The sum is never a negative zero, which Redis 7.0 passes as `-0`, and later releases as `0`.
+    "redis.call('incrby',KEYS[1],L+0)",
     "redis.call('strlen',KEYS[2])",
     "(N and L or 0)",
 ];

@@ -214,7 +214,9 @@ fn partitions_delay_but_lose_nothing() {
         {"type": "part_hard", "time": 1}, {"type": "part_end", "time": 2.5},
         {"type": "part_easy", "time": 3}, {"type": "part_end", "time": 4.5}
     ]);
-    for Run { result, history, .. } in runs(&json!({"events": events, "drops": 0.05})) {
+    // A follower that was cut off may owe answers, and needs a heartbeat after the last partition. So the run goes on for two
+    // seconds more, without further requests.
+    for Run { result, history, .. } in runs(&json!({"events": events, "drops": 0.05, "lifetime": 7, "end_wait": 4})) {
         assert!(result["cut"].as_u64() > Some(0), "{result:#}");
         assert_eq!(count_ok(&history), 200, "{result:#}");
     }

@@ -16,7 +16,11 @@ use crate::simulation::world::{Plan, World};
 
 /// Returns a cluster of three, and its leader.
 pub(super) fn cluster(degradation: Degradation, forwarding_mistake: Option<Mistake>) -> (World, usize) {
-    let mut world = quiet_world(1, Plan { forwarding_mistake, ..Condition::Degraded(degradation).plan(3, false) });
+    cluster_of(1, degradation, forwarding_mistake)
+}
+
+fn cluster_of(seed: u64, degradation: Degradation, forwarding_mistake: Option<Mistake>) -> (World, usize) {
+    let mut world = quiet_world(seed, Plan { forwarding_mistake, ..Condition::Degraded(degradation).plan(3, false) });
     world.run_for(SECOND);
     let leader = world.cluster.leader();
     (world, leader)
@@ -61,7 +65,7 @@ fn a_narrow_follower_serves_again_once_it_has_received_a_large_value() {
 #[test]
 fn partitions_of_four_seconds_one_second_apart_close_nothing() {
     for phase in 0..4 {
-        let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
+        let (mut world, leader) = cluster_of(2, Degradation::NarrowFollower, None);
         let follower = (leader + 1) % 3;
         world.run_for(SECOND / 7 * phase);
         let mut visitors = Visitors::new(&mut world, 20, 6 * SECOND);

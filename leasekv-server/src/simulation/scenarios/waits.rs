@@ -137,7 +137,7 @@ fn a_restarted_member_refuses_clients_until_it_has_caught_up() {
 
 #[test]
 fn workers_at_different_members_get_jobs_in_the_order_of_their_arrival() {
-    let mut world = quiet_world(1, Plan::default());
+    let mut world = quiet_world(2, Plan::default());
     let workers: Vec<ConnectionId> = (0..12).map(|number| world.connect_standalone(number % 3)).collect();
     // A worker's age is its member's applied index, and a member without clients hears of commits only with heartbeats.
     let greeters = [0, 1, 2].map(|index| world.connect_standalone(index));

@@ -261,8 +261,8 @@ fn the_last_survivor_becomes_a_new_cluster_that_refuses_former_members() {
 fn mistakes_are_explained_and_change_nothing() {
     let mut cluster = Cluster::with_data(3, &[]);
     for (line, status, reason) in [
-        ("lsit", 2, "expected list, add NEW"),
-        ("replace 2", 2, "replace OLD NEW"),
+        ("lsit", 2, "subcommand exists: 'list'"),
+        ("replace 2", 2, "were not provided:\n  <NEW>"),
         ("remove two", 2, "expected a member's ID"),
         ("add 127.0.0.1", 2, "or HOST:PORT"),
         ("list --timeout 0", 2, "a time above 0"),

@@ -75,7 +75,7 @@ fn no_error_shows_a_password() {
     }
     for words in [["status", "redis://:SECRET@host"], ["--join", "redis://app:SECRET@host"]] {
         let (said, status) = run(&words);
-        assert!(status == Some(2) && said.contains("@host") && !said.contains("SECRET"), "{said}");
+        assert!(status == Some(2) && said.contains("(redacted)") && !said.contains("SECRET"), "{said}");
     }
 }
 

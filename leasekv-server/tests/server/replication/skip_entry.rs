@@ -109,8 +109,8 @@ fn only_the_named_entries_are_dropped_and_mistakes_change_nothing() {
     cluster.kill(0);
     let before = log_files(&data);
     for (line, status, reason) in [
-        ("--skip-entry 1", 2, "only with --dump"),
-        ("member list --skip-entry 1", 2, "only with --dump"),
+        ("--skip-entry 1", 2, "were not provided:\n  --dump"),
+        ("member list --skip-entry 1", 2, "only with `member recover`"),
         ("--dump --skip-entry 0", 2, "expected the index"),
         ("--dump --skip-entry 999", 2, "the log ends with entry"),
         ("member recover --skip-entry 999", 1, "the log ends with entry"),
