@@ -197,8 +197,10 @@ fn other_styles_of_messages() {
         assert_says(&why(mistake, &json!({})), parts, &["count the votes", "name itself"]);
     }
     let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
+    // The bench does not know who leads, and kills the leader. Its successor has never committed, so the cause is open.
     for mistake in ["NamesNoLeader", "AlwaysNamesItself"] {
-        assert_says(&why(mistake, &killed), &["without waiting for dead replicas"], &["claimed", "two leaders"]);
+        let says = ["makes a majority with the leader", "a put that a majority has must be committed"];
+        assert_says(&why(mistake, &killed), &says, &["claimed", "two leaders"]);
     }
 }
 

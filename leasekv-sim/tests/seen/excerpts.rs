@@ -131,8 +131,12 @@ fn a_log_in_a_class_attribute_is_found() {
         ("self.log.append(entry)", "self.log = self.log + [entry]"),
         ("\"term\": self.term}\n", commits),
     ];
-    let output = Student::new(CLASS, &edits).play(&json!({"requests": 60, "lifetime": 6, "mix": 0.5}));
-    assert_says(why(&output), &["only 0002 had had it in `self.log`"], &["no replica had"]);
+    let student = Student::new(CLASS, &edits);
+    let output = student.play(&json!({"requests": 60, "lifetime": 6, "mix": 0.5}));
+    assert_says(why(&output), &["`self.log` got it"], &["no replica had"]);
+    // The early `ok` has lost no put, so it is no cause, but it is recorded.
+    let result = std::fs::read_to_string(student.folder.path().join("run.json")).unwrap();
+    assert_says(&result, &["only 0002 had had it in `self.log`"], &["no replica had"]);
 }
 
 fn the_redirect_of_the_blamed_replica_is_shown() {
