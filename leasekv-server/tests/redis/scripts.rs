@@ -13,8 +13,9 @@ use super::setting::{Setting, Way};
 const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;
 /// The prelude of each test script. Its function `show` is like `tostring`, but never prints a memory address, which
-/// would vary between runs.
+/// would vary between runs. `unsigned` removes the sign of a zero, which Redis 7.0 passes to commands, unlike later releases.
 const PRELUDE: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
+    local function unsigned(v) return v==0 and 0 or v end \
     local function show(v) local t=type(v) return (t=='table' or t=='function' or t=='userdata') and t or tostring(v) end\n";
 /// The maximum number of differences that a failed test shows.
 const MAX_SHOWN: usize = 30;
@@ -55,8 +56,7 @@ const NUMBERS: &[&str] = &[
     "(S):len()",
     "table.getn(T)",
     "math.ceil(N)",
-    // The sum is never a negative zero, which Redis 7.0 passes as `-0`, and later releases as `0`.
-    "redis.call('incrby',KEYS[1],L+0)",
+    "redis.call('incrby',KEYS[1],unsigned(L))",
     "redis.call('strlen',KEYS[2])",
     "(N and L or 0)",
 ];
@@ -99,12 +99,12 @@ const TABLES: &[&str] = &[
     "{pcall(function() return E end)}",
     "{string.byte(S,1,3)}",
     "redis.call('mget',KEYS[1],KEYS[2])",
-    "redis.call('lrange',KEYS[3],0,-1)",
+    "redis.call('lrange',KEYS[3],unsigned(0),-1)",
     "redis.pcall('incr',KEYS[3])",
-    "redis.pcall(S,E)",
+    "redis.pcall(S,unsigned(E))",
     "cjson.decode(cjson.encode(T))",
     "{unpack(T)}",
-    "redis.call('set',KEYS[1],E)",
+    "redis.call('set',KEYS[1],unsigned(E))",
     "{pcall(redis.call,S,S)}",
     "redis.error_reply(S)",
     "redis.status_reply(S)",
@@ -147,9 +147,9 @@ const STATEMENTS: &[&str] = &[
     "local t=T table.remove(t,L) V=t",
     "local t={N,N,N,N,N} table.sort(t) V=t",
     "local t={N,N,N,N} table.sort(t,function(x,y) return x>y end) V=t",
-    "redis.call('set',KEYS[1],E)",
+    "redis.call('set',KEYS[1],unsigned(E))",
     "redis.call('append',KEYS[2],S)",
-    "redis.call('rpush',KEYS[3],E,S)",
+    "redis.call('rpush',KEYS[3],unsigned(E),S)",
     "redis.call('del',KEYS[1])",
     "redis.pcall('set',KEYS[1],S,Q)",
     "local n=0 while n<3 do n=n+1 V=E end",
@@ -160,7 +160,7 @@ const STATEMENTS: &[&str] = &[
     "local function f(x,...) return E,... end V=f(E,E)",
     "return E",
     "local t=setmetatable({},{__index=function(t,k) return k end}) V=t.x",
-    "redis.call(S,E)",
+    "redis.call(S,unsigned(E))",
     "error(S..'')",
     "error(S..'',0)",
     "assert(E,S)",
