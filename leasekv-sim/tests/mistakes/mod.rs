@@ -197,10 +197,12 @@ fn other_styles_of_messages() {
         assert_says(&why(mistake, &json!({})), parts, &["count the votes", "name itself"]);
     }
     let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
-    // The bench does not know who leads, and kills the leader. Its successor has never committed, so the cause is open.
-    for mistake in ["NamesNoLeader", "AlwaysNamesItself"] {
-        let says = ["makes a majority with the leader", "a put that a majority has must be committed"];
-        assert_says(&why(mistake, &killed), &says, &["claimed", "two leaders"]);
+    // If nobody names the leader, the bench kills it unknowingly. Its successor has never committed, so the cause is open.
+    for (mistake, says) in [
+        ("NamesNoLeader", "a put that a majority has must be committed"),
+        ("AlwaysNamesItself", "without waiting for dead replicas"),
+    ] {
+        assert_says(&why(mistake, &killed), &[says], &["claimed", "two leaders"]);
     }
 }
 
