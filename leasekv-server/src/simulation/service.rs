@@ -64,7 +64,9 @@ pub(crate) enum Cause {
     CutOff,
     /// The clients' buffers exceed `--max-buffers`, and this client has sent much, or subscribes and leaves its share unread.
     Buffers,
-    /// At the standalone port, as are the following: the member has installed a snapshot.
+    /// At the standalone port, as are the following: the member has never served, for example because it has lost its
+    /// directory, and a peer refuses it.
+    NeverServed,
     Snapshot,
     /// There was no leader, or no commit, for too long.
     Outage,
@@ -382,6 +384,7 @@ impl Cluster {
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
             (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| self.may_exceed(connection, limit))),
             (Cause::Stop, process.is_stopping()),
+            (Cause::NeverServed, is_standalone && !self.has_switched(connection.member)),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),
             (Cause::CutOff, (connection.has_tracked || connection.owner == Owner::Tracker) && !is_undisturbed),
             (Cause::ClientLeft, connection.has_left),
