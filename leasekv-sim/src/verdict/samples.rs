@@ -121,7 +121,7 @@ impl Sample {
         }
     }
 
-    /// Whether the run has an excuse for not passing, and nothing else is wrong with it.
+    /// Whether the run has failed only because no replica can pass with its seed. It is shown as `EXCUSED`.
     pub(crate) fn is_excused(&self) -> bool {
         !self.passed && self.violation.is_none() && self.has_excuse
     }
