@@ -10,6 +10,7 @@
 //! | 6 | Redis 7.4: TTLs of hash fields, functions, consumers that empty polls create, and a few options |
 //! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
 //! | 8 | nothing in the log; every leader checks the rights that come with a script |
+//! | 9 | commands of Redis 8.2 to 8.8; `ONCE` keeps its tokens for five minutes, and notices their reuse |
 //!
 //! Every log begins at version 1, and the first leader switches it before any request. A cluster switches to a later
 //! version by a log entry, and never goes back. Each entry keeps the meaning that it had
@@ -33,7 +34,8 @@ impl LogVersion {
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
     /// The oldest version in which requests are served. Entries of earlier versions are only replayed.
     pub(crate) const OLDEST_SERVED: LogVersion = LogVersion(8);
-    pub(crate) const LATEST: LogVersion = LogVersion(8);
+    pub(crate) const REDIS_8: LogVersion = LogVersion(9);
+    pub(crate) const LATEST: LogVersion = LogVersion(9);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
         LogVersion(number)
@@ -115,7 +117,7 @@ impl LogVersion {
 
     /// Whether the version has all commands and options that this program knows.
     pub(crate) fn has_all_commands(self) -> bool {
-        self >= Self::REDIS_7_4
+        self >= Self::REDIS_8
     }
 
     /// Whether `EXPIRETIME` and `PEXPIRETIME` stop at the largest number instead of overflowing.
