@@ -9,27 +9,31 @@ use crate::cluster::{Cluster, STANDALONE};
 fn assert_quiet(cluster: &Cluster, positions: Range<usize>) {
     for position in positions.clone() {
         cluster.await_log(position, "] ready: ");
-        cluster.await_log(position, "contents have version 8");
+        cluster.await_log(position, "contents have version 9");
     }
-    for position in positions {
-        let log = cluster.log(position);
-        // The tests may run in a container with a memory limit.
-        assert_eq!(
-            log.lines()
-                .find(|line| line.contains("WARN") && !line.contains("set --max-memory") || line.contains("release")),
-            None
-        );
-    }
+    positions.for_each(|position| assert_no_warning(cluster, position));
+}
+
+fn assert_no_warning(cluster: &Cluster, position: usize) {
+    // The tests may run in a container with a memory limit.
+    let is_warning =
+        |line: &&str| line.contains("WARN") && !line.contains("set --max-memory") || line.contains("release");
+    assert_eq!(cluster.log(position).lines().find(is_warning), None);
 }
 
 #[test]
 fn a_single_server_and_those_that_join_it_start_quietly() {
     let mut cluster = Cluster::start(1, &[STANDALONE]);
     assert_quiet(&cluster, 0..1);
-    for _ in 0..2 {
-        cluster.grow(&[]);
-    }
-    assert_quiet(&cluster, 1..3);
+    // The first server restarts before it can give a vote, which its learner rightly warns of.
+    let learner = cluster.join();
+    cluster.await_log(learner, "linked to member 0001");
+    cluster.await_log(learner, "contents have version");
+    assert_no_warning(&cluster, learner);
+    cluster.list_learners(&[]);
+    cluster.run_member(&format!("add {}", cluster.address(learner)));
+    cluster.grow(&[]);
+    assert_quiet(&cluster, 2..3);
 }
 
 #[test]
