@@ -56,7 +56,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         has_changes: rng.random_bool(0.25),
         checks_follower_reads: true,
         is_varied: true,
-        has_quorum_reads: seed % 7 == 3,
+        has_quorum_reads: seed % 7 > 1,
         ..Plan::default()
     };
     let short = Plan { is_short: true, has_connection_faults: true, ..base };
@@ -97,7 +97,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         Kind::Long => {
             let has_connection_faults = rng.random_bool(0.3);
             let lease = (!has_connection_faults && rng.random_bool(0.3)).then_some(Duration::from_millis(1_500));
-            Plan { has_standalone, has_scripts, has_locks, has_connection_faults, lease, ..base }
+            let has_quorum_reads = base.has_quorum_reads && lease.is_none();
+            Plan { has_standalone, has_scripts, has_locks, has_connection_faults, lease, has_quorum_reads, ..base }
         }
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Plan {
     pub(crate) forwarding_mistake: Option<forwarding::Mistake>,
     /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
     pub(crate) lease: Option<Duration>,
-    /// Whether the members run with `--reads quorum`.
+    /// Whether the members run with the default for `--reads`, and not with `lease`.
     pub(crate) has_quorum_reads: bool,
     /// Whether clocks stand still in pauses, so that leases may overlap.
     pub(crate) stops_clocks: bool,
@@ -77,7 +77,7 @@ impl Default for Plan {
             mistake: None,
             forwarding_mistake: None,
             lease: None,
-            has_quorum_reads: false,
+            has_quorum_reads: true,
             stops_clocks: false,
             has_faults: true,
             has_changes: false,

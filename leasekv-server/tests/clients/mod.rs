@@ -104,6 +104,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         failover_trial("redis_rs", &Need::NOTHING, |servers, log| {
             embedded::work(log, || embedded::RedisRs::new(servers));
         }),
+        Need::NOTHING.trial("redis_rs_with_lease_reads", || {
+            outlives_leaders(&["--reads", "lease"], |servers, log| {
+                embedded::work(log, || embedded::RedisRs::new(servers))
+            });
+        }),
         failover_trial("redis_cli", &Need::program("redis-cli"), |servers, log| {
             embedded::work(log, || embedded::RedisCli::new(servers));
         }),
@@ -165,7 +170,7 @@ fn node_packages(packages: &[&str]) -> Need {
 }
 
 fn failover_trial(client: &str, need: &Need, work: Workload) -> Trial {
-    need.trial(client, move || outlives_leaders(work))
+    need.trial(client, move || outlives_leaders(&[], work))
 }
 
 /// Creates a test that kills one of two followers, and then runs a client script. The script's arguments are the ports
@@ -288,8 +293,8 @@ fn path_of(script: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests/clients", script].iter().collect()
 }
 
-fn outlives_leaders(work: Workload) {
-    let mut cluster = Cluster::start(3, &[]);
+fn outlives_leaders(options: &[&str], work: Workload) {
+    let mut cluster = Cluster::start(3, options);
     cluster.leader();
     let servers: Vec<SocketAddr> = (0..3).map(|position| cluster.address(position)).collect();
     let log = Log::new();

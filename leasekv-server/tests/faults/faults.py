@@ -46,6 +46,7 @@ def parse_options() -> argparse.Namespace:
     add("--seconds", type=float, default=60, help="begin no further fault after this time (default: 60)")
     add("--seed", type=int, default=random.randrange(1_000_000), help="decides the faults (default: random)")
     add("--tls", action="store_true", help="for clients and members")
+    add("--lease", action="store_true", help="run the servers with --reads lease")
     add("--members", type=int, default=3, choices=range(FEWEST_VOTERS, MOST_VOTERS + 1), help="at first (default: 3)")
     add("--faults", type=fault_names, default=FAULTS, metavar="NAME,...", help=f"some of: {', '.join(FAULTS)}")
     add("--patience", type=float, default=30, metavar="SECONDS", help="for recovery after a healing (default: 30)")
@@ -148,6 +149,7 @@ def test(options: argparse.Namespace) -> bool:
         # A build during the run must not change what a restarted member runs.
         copy = Path(shutil.copy(program, directory))
         with closing(Cluster(copy, network, directory / "run", tls=options.tls, patience=options.patience)) as cluster:
+            cluster.common_options += ["--reads", "lease"] if options.lease else []
             if options.mistake:
                 cluster.environment["LEASEKV_MISTAKE"] = options.mistake
             violations = list(find_violations(cluster, options))

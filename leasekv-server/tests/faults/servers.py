@@ -117,6 +117,8 @@ class Cluster:
         self.has_standalone_ports = False
         self.tls: ssl.SSLContext | None = None
         self.tls_options: list[str] = []
+        # Further options of every server.
+        self.common_options: list[str] = []
         directory.mkdir()
         if tls:
             make_certificates(directory, network.hosts)
@@ -149,7 +151,7 @@ class Cluster:
         identity = [] if "--members" in options else ["--id", name]
         options = [*options, *identity, "--listen", host.address, "--data", str(self.directory / name)]
         options += ["--listen-standalone", f"{host.ip}:{STANDALONE_PORT}"] if self.has_standalone_ports else []
-        options += ["--http", f"{host.ip}:{HTTP_PORT}"]
+        options += ["--http", f"{host.ip}:{HTTP_PORT}", *self.common_options]
         server = Server(name, host, options + self.tls_options, self.directory / f"{name}.log")
         self.servers.append(server)
         self.start(server)

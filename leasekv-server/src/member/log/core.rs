@@ -86,7 +86,7 @@ impl Core {
             hurried_in: Term(0),
             options,
             disk: DiskState::Works,
-            has_quorum_reads: false,
+            has_quorum_reads: true,
             #[cfg(test)]
             tried_states: Vec::new(),
             #[cfg(test)]

@@ -66,7 +66,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("disk-reserve", "BYTES", "Refuse writes that need space while the free disk space is less than this plus the next snapshot [default: 128mb, or an eighth of a smaller disk]"),
     option("keep-history", "TIME", "Keep old snapshots and log files for this long, such as 90m, 24h or 7d, for point-in-time recovery with --dump --until; 0 keeps none [default: 24h]"),
     option("max-history", "BYTES", "The size limit for the history (--keep-history), not counting its oldest snapshot and log; 0 keeps no old files. A full disk also shortens the history [default: 4gb, or four times the largest snapshot in it]"),
-    option("reads", "lease|quorum", "How a leader makes sure that a read is current. With quorum, it asks a majority each time, and trusts no clock; set this on all voters [default: lease]"),
+    option("reads", "quorum|lease", "How a leader makes sure that a read is current. With quorum, it asks a majority. With lease, it saves that round trip, and trusts the clocks [default: quorum]"),
     option("hold-version", "", "Postpone the format upgrade, so that all members can be downgraded to the previous release; one member with this option is enough"),
     option("end-with-parent", "", "Stop when the parent process exits (Linux)"),
 ];

@@ -1,5 +1,5 @@
 //! The settings that protect against operator mistakes and faulty clocks: the retention of the history,
-//! `--refuse-flush`, quorum reads, `--reload-on-change` and `--insecure`.
+//! `--refuse-flush`, `--reads`, `--reload-on-change` and `--insecure`.
 //!
 //! The *history* consists of old snapshots and log files, which are kept for point-in-time recovery.
 
@@ -16,8 +16,8 @@ pub struct Safeguards {
     pub(crate) has_max_memory: bool,
     /// Whether `FLUSHALL` and `FLUSHDB` are refused.
     pub(crate) refuses_flush: bool,
-    /// Whether the leader confirms every read with a majority, even while it holds a lease.
-    pub(crate) has_quorum_reads: bool,
+    /// Whether the leader answers reads alone while it holds a lease (`--reads lease`).
+    pub(crate) has_lease_reads: bool,
     /// Whether changed passwords, users and certificates are reloaded without SIGHUP.
     pub(crate) reloads_on_change: bool,
     /// Whether the operator accepts a cluster port without a password (`--insecure`).
@@ -52,14 +52,14 @@ impl Safeguards {
             given.take("keep-history", "a time with its unit, such as 30s, 90m, 24h or 7d, or 0", read_duration)?;
         let max_bytes = given.take("max-history", "a number of bytes, such as 512mb or 2gb", read_bytes)?;
         let refuses_flush = given.take("refuse-flush", "yes or no", read_flag)?.unwrap_or(false);
-        let is_quorum = |text: &str| matches!(text, "lease" | "quorum").then_some(text == "quorum");
-        let has_quorum_reads = given.take("reads", "lease or quorum", is_quorum)?.unwrap_or(false);
+        let is_lease = |text: &str| matches!(text, "lease" | "quorum").then_some(text == "lease");
+        let has_lease_reads = given.take("reads", "lease or quorum", is_lease)?.unwrap_or(false);
         let time = time.unwrap_or(Retention::default().time);
         Ok(Safeguards {
             retention: Retention { time, max_bytes: max_bytes.map(|bytes| bytes as u64) },
             has_max_memory: given.has("max-memory"),
             refuses_flush,
-            has_quorum_reads,
+            has_lease_reads,
             reloads_on_change: given.take("reload-on-change", "yes or no", read_flag)?.unwrap_or(false),
             // `Settings` needs this option too, and reports an invalid value.
             is_insecure: given.value("insecure").and_then(read_flag).unwrap_or(false),
@@ -72,17 +72,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_a_day_of_history_and_reads_under_a_lease() {
+    fn the_default_is_a_day_of_history_and_quorum_reads() {
         for (line, expected) in [
             ("", Some((86_400, None, false, false))),
-            ("--keep-history 90m --refuse-flush --reads lease", Some((5_400, None, true, false))),
-            ("--keep-history 0 --max-history 0 --reads quorum", Some((0, Some(0), false, true))),
+            ("--keep-history 90m --refuse-flush --reads lease", Some((5_400, None, true, true))),
+            ("--keep-history 0 --max-history 0 --reads quorum", Some((0, Some(0), false, false))),
             ("--keep-history 24", None),
             ("--reads local", None),
         ] {
             let mut given = GivenOptions::of(line);
             let parts = |it: Safeguards| {
-                (it.retention.time.as_secs(), it.retention.max_bytes, it.refuses_flush, it.has_quorum_reads)
+                (it.retention.time.as_secs(), it.retention.max_bytes, it.refuses_flush, it.has_lease_reads)
             };
             assert_eq!(Safeguards::take(&mut given).ok().map(parts), expected, "{line}");
         }

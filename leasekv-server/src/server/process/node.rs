@@ -135,7 +135,7 @@ impl Node {
     /// If the directory cannot be used.
     pub(crate) fn start(
         settings: &Settings,
-        Safeguards { retention, refuses_flush, has_quorum_reads, .. }: Safeguards,
+        Safeguards { retention, refuses_flush, has_lease_reads, .. }: Safeguards,
         check: impl FnOnce(&Node) -> Result<(), Fatal>,
         wake: impl Fn() + Send + 'static,
     ) -> Result<Node, Fatal> {
@@ -172,7 +172,7 @@ impl Node {
         node.peers.await_all();
         let record = node.record_start();
         node.member.refuse_flushes(refuses_flush);
-        node.member.set_quorum_reads(has_quorum_reads);
+        node.member.set_quorum_reads(!has_lease_reads);
         node.has_synced = has_synced;
         loop {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.

@@ -51,7 +51,7 @@ impl Condition {
             Condition::Strained(Strain::LongScript) => Plan { ticks_us: &[5_000], ..plan },
             Condition::Strained(Strain::LargeValues) => Plan { members: 3, keeps_log: true, ..plan },
             Condition::Strained(Strain::TwoOfThree) => Plan { members: 3, ..plan },
-            Condition::Strained(Strain::QuorumReads) => Plan { has_quorum_reads: true, ..plan },
+            Condition::Strained(Strain::LeaseReads) => Plan { has_quorum_reads: false, ..plan },
             _ => plan,
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn cluster(degradation: Degradation, forwarding_mistake: Option<Mista
 }
 
 fn cluster_of(seed: u64, degradation: Degradation, forwarding_mistake: Option<Mistake>) -> (World, usize) {
-    let mut world = quiet_world(seed, Plan { forwarding_mistake, ..Condition::Degraded(degradation).plan(3, false) });
+    let mut world = quiet_world(seed, Plan { forwarding_mistake, ..Condition::Degraded(degradation).plan(3, true) });
     world.run_for(SECOND);
     let leader = world.cluster.leader();
     (world, leader)

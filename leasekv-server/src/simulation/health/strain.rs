@@ -36,7 +36,7 @@ pub(crate) enum Strain {
     Idle,
     /// A learner lags for a while behind a slow link.
     Learner,
-    QuorumReads,
+    LeaseReads,
     /// One member is down, and a bulk load fills the link between the others.
     TwoOfThree,
 }
@@ -85,7 +85,7 @@ impl Strain {
         Strain::Distance,
         Strain::Idle,
         Strain::Learner,
-        Strain::QuorumReads,
+        Strain::LeaseReads,
         Strain::TwoOfThree,
     ];
 
@@ -194,7 +194,7 @@ impl Strain {
                 narrow(routes_to(learner), SLOW);
                 vec![Loader::new(world, leader, writes(4, 10_000), 150)]
             }
-            Strain::Idle | Strain::QuorumReads => Vec::new(),
+            Strain::Idle | Strain::LeaseReads => Vec::new(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads at a leader without a lease.
+//! What reads wait for, by default and with `--reads lease`.
 
 use std::time::Duration;
 
@@ -19,6 +19,10 @@ const NO_DISK: Duration = Duration::from_millis(10);
 fn clients(world: &mut World) -> (usize, [ConnectionId; 3]) {
     let leader = world.cluster.leader();
     (leader, [world.connect(leader), world.connect_standalone(leader), world.connect_standalone((leader + 1) % 3)])
+}
+
+fn world_with_lease_reads() -> World {
+    quiet_world(1, Plan { has_quorum_reads: false, ..Plan::default() })
 }
 
 fn entries(world: &World, leader: usize) -> u64 {
@@ -88,22 +92,24 @@ fn a_pipeline_keeps_its_order_and_only_reads_behind_its_write_wait() {
 
 #[test]
 fn occasional_reads_add_nothing_to_an_idle_leaders_one_entry_in_five_seconds() {
-    let mut world = quiet_world(1, Plan::default());
-    let (leader, readers) = clients(&mut world);
-    world.run_for(20 * SECOND);
-    let (before, began) = (entries(&world, leader), world.cluster.now);
-    for turn in 1..=100 {
-        time_of(&mut world, readers[turn as usize % 3], &["GET a"], 1);
-        world.run_until(began + turn * SECOND * 3 / 10);
+    for has_quorum_reads in [true, false] {
+        let mut world = quiet_world(1, Plan { has_quorum_reads, ..Plan::default() });
+        let (leader, readers) = clients(&mut world);
+        world.run_for(20 * SECOND);
+        let (before, began) = (entries(&world, leader), world.cluster.now);
+        for turn in 1..=100 {
+            time_of(&mut world, readers[turn as usize % 3], &["GET a"], 1);
+            world.run_until(began + turn * SECOND * 3 / 10);
+        }
+        let added = entries(&world, leader) - before;
+        assert!((5..=6).contains(&added), "{added} entries in 30 s");
     }
-    let added = entries(&world, leader) - before;
-    assert!((5..=6).contains(&added), "{added} entries in 30 s");
 }
 
 #[test]
 fn frequent_reads_get_a_lease_and_keep_it() {
     for port in 0..3 {
-        let mut world = quiet_world(1, Plan::default());
+        let mut world = world_with_lease_reads();
         let (leader, readers) = clients(&mut world);
         (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(1)));
         world.run_for(SECOND);
@@ -121,7 +127,7 @@ fn frequent_reads_get_a_lease_and_keep_it() {
 #[test]
 fn one_reader_gets_a_lease_again_after_each_pause_although_rounds_are_slow() {
     for (port, round_trip_ms) in [(0, 70), (0, 200), (1, 200)] {
-        let mut world = quiet_world(1, Plan::default());
+        let mut world = world_with_lease_reads();
         let (_, readers) = clients(&mut world);
         set_round_trip(Duration::from_millis(round_trip_ms));
         let counts = [(); 3].map(|()| {
@@ -238,14 +244,16 @@ fn only_a_lease_lets_a_paused_clock_make_a_read_stale() {
 
 #[test]
 fn a_leader_that_is_cut_off_answers_no_read() {
-    let mut world = quiet_world(1, Plan::default());
-    let (leader, [direct, standalone, _]) = clients(&mut world);
-    world.run_for(SECOND);
-    world.cluster.cut_off(leader);
-    [direct, standalone].into_iter().for_each(|client| world.send(client, "GET a"));
-    world.run_for(15 * SECOND);
-    assert!(world.replies(direct)[0].starts_with("-CLUSTERDOWN"), "{:?}", world.replies(direct));
-    assert_eq!(world.replies(standalone), ["closed"]);
+    for has_quorum_reads in [true, false] {
+        let mut world = quiet_world(1, Plan { has_quorum_reads, ..Plan::default() });
+        let (leader, [direct, standalone, _]) = clients(&mut world);
+        world.run_for(SECOND);
+        world.cluster.cut_off(leader);
+        [direct, standalone].into_iter().for_each(|client| world.send(client, "GET a"));
+        world.run_for(15 * SECOND);
+        assert!(world.replies(direct)[0].starts_with("-CLUSTERDOWN"), "{:?}", world.replies(direct));
+        assert_eq!(world.replies(standalone), ["closed"]);
+    }
 }
 
 #[test]

@@ -23,8 +23,8 @@ fn slow_down(world: &mut World) {
 
 #[test]
 fn a_read_takes_no_commit_if_no_lease_outlasts_a_sync() {
-    for members in [1, 3] {
-        let mut world = quiet_world(1, Plan { members, ..Plan::default() });
+    for (members, has_quorum_reads) in [(1, true), (3, true), (1, false), (3, false)] {
+        let mut world = quiet_world(1, Plan { members, has_quorum_reads, ..Plan::default() });
         slow_down(&mut world);
         for index in 0..members {
             world.run_for(SECOND / 2);
@@ -57,7 +57,7 @@ fn a_leader_that_never_has_a_lease_opens_its_port_and_rests_while_idle() {
 
 #[test]
 fn a_leader_that_is_cut_off_answers_no_read_by_an_earlier_entry() {
-    let mut world = quiet_world(1, Plan::default());
+    let mut world = quiet_world(1, Plan { has_quorum_reads: false, ..Plan::default() });
     let leader = world.cluster.leader();
     // The followers' receipts for this write arrive, but the leader's own disk is slow, and its lease is long over.
     let (reader, writer) = (world.connect_standalone(leader), world.connect_standalone((leader + 1) % 3));

@@ -95,7 +95,7 @@ fn a_dump_follows_a_failover_and_fails_without_a_majority() {
     let leader = cluster.leader();
     cluster.signal(if leader == one { other } else { one }, Signal::STOP);
     let line = format!("--dump --timeout 1 --at {}", cluster.address(leader));
-    let output = wait_until("its lease has ended", || {
+    let output = wait_until("the follower is stopped", || {
         Some(command(PROGRAM, &line).output().expect("it runs")).filter(|it| !it.status.success())
     });
     let said = String::from_utf8_lossy(&output.stderr);

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 mod example;
 
 const PROGRAM_VARIABLE: &str = "LEASEKV_TEST_PROGRAM";
-const SAFEGUARDS: &str = "keep-history = 1h\nmax-history = 1gb\nreads = quorum\nrefuse-flush = yes";
+const SAFEGUARDS: &str = "keep-history = 1h\nmax-history = 1gb\nreads = lease\nrefuse-flush = yes";
 
 #[test]
 #[ignore = "run by another test, as another process"]
@@ -80,7 +80,7 @@ fn a_program_that_takes_no_safeguards_runs_after_a_warning_of_each_dropped_optio
 
 #[test]
 fn the_servers_own_program_warns_of_no_safeguard() {
-    let options = ["--keep-history", "1h", "--max-history", "1gb", "--reads", "quorum", "--refuse-flush"];
+    let options = ["--keep-history", "1h", "--max-history", "1gb", "--reads", "lease", "--refuse-flush"];
     let mut cluster = Cluster::start(1, &options);
     assert!(cluster.terminate(0).success());
     cluster.spawn(0, &["--dump"]);

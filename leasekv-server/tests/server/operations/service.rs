@@ -133,14 +133,3 @@ fn only_a_member_with_peers_warns_of_a_memory_limit_below_the_manuals_figure_and
         assert_eq!(count(&cluster), warnings, "{members} members, {limit_mib} MiB");
     }
 }
-
-#[test]
-fn all_members_serve_quorum_reads() {
-    let cluster = Cluster::start(3, &[STANDALONE, "--reads", "quorum"]);
-    for position in 0..3 {
-        let (mut client, value) = (cluster.standalone_client(position), position.to_string());
-        cluster.submit_with_retries(&["SET", "k", &value]);
-        assert_eq!(client.submit(&["GET", "k"]), Value::bulk(&value));
-        client.submit(&["INFO"]).assert_contains("\nreads:quorum\r");
-    }
-}

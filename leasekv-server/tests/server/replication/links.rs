@@ -11,7 +11,11 @@ use crate::stalls::Stalls;
 
 /// Three members, each of which the others reach through a proxy.
 fn behind_proxies() -> (Cluster, Vec<Proxy>) {
-    let mut cluster = Cluster::launch(0, &[STANDALONE], None);
+    start_behind_proxies(Cluster::launch(0, &[STANDALONE], None))
+}
+
+/// The same with the options of `cluster`, which has no servers yet.
+pub(super) fn start_behind_proxies(mut cluster: Cluster) -> (Cluster, Vec<Proxy>) {
     let addresses = free_addresses(3);
     let proxies: Vec<Proxy> = addresses.iter().copied().map(Proxy::start).collect();
     cluster.set_peers(&proxies.iter().map(|it| it.address).collect::<Vec<_>>());
@@ -24,14 +28,14 @@ fn behind_proxies() -> (Cluster, Vec<Proxy>) {
     (cluster, proxies)
 }
 
-fn await_links(proxies: &[Proxy]) {
+pub(super) fn await_links(proxies: &[Proxy]) {
     wait_until("each member has two working connections", || {
         (proxies.iter().all(|it| it.working_count() == 2)).then_some(())
     });
 }
 
 /// Writes a value, and waits until all running members have it.
-fn write_to_all(cluster: &Cluster, value: &str) {
+pub(super) fn write_to_all(cluster: &Cluster, value: &str) {
     wait_until("the write succeeds", || {
         let reply = cluster.leader_client().try_submit(&["SET", "last", value]);
         (reply.ok()? == Value::ok()).then_some(())

@@ -7,6 +7,8 @@ mod leader_transfer;
 mod links;
 mod long_commands;
 mod member_verify;
+#[cfg(target_os = "linux")]
+mod reads;
 mod skip_entry;
 mod slow_commands;
 mod slow_disks;
