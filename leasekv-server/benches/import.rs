@@ -161,7 +161,7 @@ fn with_cluster<T>(program: &str, measure: impl FnOnce(SocketAddr) -> T) -> T {
         let mut command = Command::new(program);
         Server::start(command.args(["--listen", &listen, "--members", &members, "--data", &id]).current_dir(&directory))
     });
-    measure(await_info(&addresses, &["raft_role:leader", "\nlog_version:8"]))
+    measure(await_info(&addresses, &["raft_role:leader", "\nready:1"]))
 }
 
 fn main() {

@@ -222,11 +222,9 @@ fn a_certificate_and_a_disk_low_on_space_have_alerts() {
     let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
     authority.issue_with(directory.path(), "127.0.0.1", |it| it.not_after = tomorrow.into());
     let [cert, key] = ["cert", "key"].map(|name| directory.path().join(name).display().to_string());
-    let options = ["--tls-cert", &cert, "--tls-key", &key, "--disk-reserve", "1000000gb"];
+    let options = ["--tls-cert", &cert, "--tls-key", &key, "--disk-reserve", "1000000gb", "--hold-version"];
     let watched = Watched::start(Cluster::launch(0, &options, Some(authority.client_config())), 1);
-    let mut short = watched.scrape_above("leasekv_disk_short", 0.0);
-    // A release with a later log version reports this while it is held.
-    *short[0].0.get_mut("leasekv_latest_log_version").expect("a metric") += 1.0;
+    let short = watched.scrape_above("leasekv_disk_short", 0.0);
     let expected = ["LeasekvCertificateExpires", "LeasekvDiskFills", "LeasekvDiskShort", "LeasekvUpdateUnfinished"];
     assert_alerts(rules(), &short, &short, &expected);
 }

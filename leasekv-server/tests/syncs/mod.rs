@@ -151,7 +151,7 @@ fn last_index(cluster: &Cluster) -> u64 {
 fn a_file_that_is_put_back_from_the_history_is_synced() {
     let (mut cluster, trace) = traced(1, SLOW_SYNCS);
     cluster.restart(0);
-    cluster.await_log(0, "contents have version 8");
+    cluster.await_latest_format(0);
     write(&cluster, &trace, "before the removal", 0);
     let headers = || trace.check().count(Change::Created, &cluster.data_dir(0), "header");
     let headers_before = headers();

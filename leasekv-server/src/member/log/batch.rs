@@ -341,10 +341,10 @@ mod tests {
 
     #[test]
     fn what_only_later_programs_read_is_refused() {
-        let later = batch(&[Record::Version(9)], &[]);
+        let later = batch(&[Record::Version(10)], &[]);
         assert_eq!(
             check(&later).expect_err("a later version"),
-            "the data has log version 9, but this program reads versions up to 8: a newer one is needed"
+            "the data has log version 10, but this program reads versions up to 9: a newer one is needed"
         );
         let unknown = batch(&[], &[&[b"#lease", b"12345678"]]);
         assert_eq!(check(&unknown).expect_err("a later record"), "unknown record \"#lease\"");

@@ -41,7 +41,7 @@ fn check_resume(cluster: &Cluster, frozen: &[usize], other: usize, keys: &[&str]
 
 fn a_frozen_leader_and_a_frozen_follower_run_no_unread_write(transport: Transport) {
     let cluster = Cluster::start_over(transport, 5, &[STANDALONE]);
-    (0..5).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    (0..5).for_each(|position| cluster.await_latest_format(position));
     let leader = cluster.leader();
     let frozen = [leader, (leader + 1) % 5];
     let clients = frozen.map(|position| [(); 3].map(|()| cluster.standalone_client(position)));

@@ -32,7 +32,7 @@ fn rest_of(mut client: Client) -> String {
 
 fn a_pop_whose_client_has_timed_out_returns_its_element_although_memory_is_full(transport: Transport) {
     let cluster = Cluster::start_over(transport, 3, &[STANDALONE, "--max-memory", "1000000"]);
-    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    (0..3).for_each(|position| cluster.await_latest_format(position));
     cluster.submit_with_retries(&["RPUSH", "jobs", "a", "b"]);
     cluster.submit_with_retries(&["SETRANGE", "filler", "900000", "x"]);
     cluster.submit_with_retries(&["SET", "more", &"x".repeat(200_000)]);

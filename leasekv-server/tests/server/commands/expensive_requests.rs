@@ -13,7 +13,7 @@ fn limited_cluster(limit_kib: usize, options: &[&str]) -> Cluster {
     cluster.set_shell_prelude(&format!("ulimit -d {limit_kib}; "));
     restart_all(&mut cluster);
     // During the format upgrade of a new cluster, a pipeline waits at its first read, and other clients overtake it.
-    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    (0..3).for_each(|position| cluster.await_latest_format(position));
     assert_eq!(cluster.submit_with_retries(&["DEL", "nothing"]), Value::Integer(0));
     cluster
 }

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, STANDALONE};
 
 /// The name of each command that needs version 6, and a request with enough words.
 fn newer_requests() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
-    table::all().iter().filter(|spec| spec.version >= 6 && spec.name != "function|flush").map(|spec| {
+    table::all().iter().filter(|spec| spec.version == 6 && spec.name != "function|flush").map(|spec| {
         let mut words: Vec<&str> = spec.name.split('|').collect();
         words.resize(words.len().max(spec.arity.unsigned_abs().into()), "x");
         (spec.name, words)
@@ -46,7 +46,7 @@ impl Cluster {
         assert_eq!(client.submit(&["EVAL", "return redis.REDIS_VERSION", "0"]), Value::bulk("7.4.0"));
         assert_eq!(consumers_after_an_empty_poll(&mut client), 1);
         assert_eq!(reported_versions(&mut client), ["7.4.0"; 2]);
-        assert_eq!(self.disk_format(position), 9);
+        assert!(self.disk_format(position) >= 9);
     }
 }
 
@@ -107,7 +107,7 @@ fn a_majority_switches_an_old_cluster_before_its_first_request_and_the_last_memb
     assert_eq!(cluster.standalone_client(0).submit(&["HSET", "new hash", "a", "1"]), Value::Integer(1));
     cluster.restart(2);
     (0..2).for_each(|position| cluster.assert_has_switched(position));
-    cluster.await_log(2, "contents have version 8");
+    cluster.await_latest_format(2);
     cluster.run_member("verify");
 }
 

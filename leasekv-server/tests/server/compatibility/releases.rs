@@ -276,7 +276,7 @@ fn assert_answers_as_0_11_0(version: u32) {
         [leader, 2].into_iter().for_each(|position| cluster.restart(position));
         cluster.submit_with_retries(&["SET", "new", "1"]);
         cluster.restart(last);
-        (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+        (0..3).for_each(|position| cluster.await_latest_format(position));
         cluster.readers().iter_mut().for_each(|client| assert_replies(client, &expected[outcome]["reads"]));
         cluster.run_member("verify");
 
@@ -345,8 +345,8 @@ fn a_cluster_of_0_5_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);
     assert_contents(&cluster, "0.5.0", "cluster");
-    cluster.await_log(0, "contents have version 8");
-    assert_eq!(cluster.disk_format(0), 9);
+    cluster.await_latest_format(0);
+    assert_eq!(cluster.disk_format(0), 10);
 }
 
 #[test]
@@ -375,7 +375,7 @@ fn a_single_server_of_0_4_0_grows_with_its_contents() {
     cluster.submit_with_retries(&["SET", "first", "kept"]);
     cluster.grow(&[]);
     assert_contents_of_0_4_0(&cluster);
-    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [9; 2]);
+    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [10; 2]);
     // Now the logs have entries of both versions.
     (0..2).for_each(|position| cluster.kill(position));
     (0..2).for_each(|position| cluster.restart(position));

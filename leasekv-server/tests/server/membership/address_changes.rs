@@ -26,7 +26,7 @@ fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
     let mut cluster = Cluster::from_archive("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[]).with_peers();
     cluster.submit_with_retries(&["SET", "first", "kept"]);
     for position in 0..3 {
-        cluster.await_log(position, "contents have version 8");
+        cluster.await_latest_format(position);
     }
     cluster.assert_works();
     cluster.set_peers(&[]);

@@ -30,7 +30,7 @@ impl Cluster {
     /// Starts three servers, and gives them the key `first`.
     fn found(&mut self) {
         (0..3).for_each(|position| self.restart(position));
-        (0..3).for_each(|position| self.await_log(position, "contents have version 8"));
+        (0..3).for_each(|position| self.await_latest_format(position));
         self.submit_with_retries(&["SET", "first", "kept"]);
         self.assert_works();
     }

@@ -148,7 +148,7 @@ impl Cluster {
         for address in free_addresses(2) {
             let position = cluster.add(address);
             cluster.restart(position);
-            cluster.await_log(position, "contents have version 8");
+            cluster.await_latest_format(position);
         }
         cluster
     }

@@ -89,7 +89,7 @@ fn no_job_is_lost_or_doubled() {
     );
     let options: Vec<&str> = options.split(' ').chain(of_tools.split(' ')).chain([STANDALONE]).collect();
     let mut cluster = Cluster::start_with(3, &options, Some(authority.client_config()));
-    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    (0..3).for_each(|position| cluster.await_latest_format(position));
 
     let queue = Arc::new(Queue {
         tls: authority.client_config(),

@@ -96,7 +96,7 @@ fn writes_that_need_room_are_refused_once_most_disks_are_low_on_space() {
     for key in ["a", "b", "c"] {
         assert_eq!(cluster.submit_with_retries(&["SET", key, "1"]), Value::ok());
     }
-    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    (0..3).for_each(|position| cluster.await_latest_format(position));
     cluster.prepare_ways();
     let first = cluster.leader();
     let others = [(first + 1) % 3, (first + 2) % 3];

@@ -11,7 +11,7 @@ const KEY: &str = "No permissions to access a key";
 #[test]
 fn permissions_hold_on_each_way() {
     let test = |cluster: &mut Cluster| {
-        (0..2).for_each(|position| cluster.await_log(position, "contents have version 8"));
+        (0..2).for_each(|position| cluster.await_latest_format(position));
         cluster.prepare_ways();
         for route in cluster.routes() {
             let mut caller = cluster.caller_as(Some("app"), route);

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use leasekv_server::redis::keyspace::clock::LATEST_VERSION;
+
 use crate::addresses::free_addresses;
 use crate::child;
 use crate::client::Value;
@@ -33,11 +35,16 @@ impl Cluster {
     pub(crate) fn with_data(count: usize, options: &[&str]) -> Cluster {
         let cluster = Cluster::start(count, options);
         if !options.contains(&"--hold-version") {
-            (0..count).for_each(|position| cluster.await_log(position, "contents have version 8"));
+            (0..count).for_each(|position| cluster.await_latest_format(position));
         }
         cluster.submit_with_retries(&["SET", "first", "kept"]);
         (0..count).for_each(|position| cluster.await_value(position, "first", "kept"));
         cluster
+    }
+
+    /// Waits until a server has applied the switch to the latest log version.
+    pub(crate) fn await_latest_format(&self, position: usize) {
+        self.await_log(position, &format!("contents have version {LATEST_VERSION} "));
     }
 
     /// The addresses of the running servers, for `--at` and `--join`.
