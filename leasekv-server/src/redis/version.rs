@@ -141,6 +141,12 @@ impl LogVersion {
         self >= Self::REDIS_7_4
     }
 
+    /// Whether older commands have the options of Redis 8.2 to 8.8, such as `SET … IFNE` and `XTRIM … ACKED`. Earlier
+    /// releases refuse them, but log the request all the same.
+    pub(crate) fn has_options_of_8(self) -> bool {
+        self >= Self::REDIS_8
+    }
+
     /// Whether consumer groups leave out of their lag the entries that were trimmed before they were read.
     pub(crate) fn has_exact_lags(self) -> bool {
         self >= Self::OUTCOMES

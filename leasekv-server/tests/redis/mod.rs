@@ -31,6 +31,7 @@ mod functions;
 mod options;
 mod parsing;
 mod ports;
+mod redis_8;
 pub(crate) mod releases;
 mod replies;
 mod requests;
@@ -53,7 +54,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     let redis = Release::REDIS_7_0.need();
     let (redis_7_4, redis_8) = (Release::REDIS_7_4.need(), Release::REDIS_8.need());
     let against_redis = |name: &str, test: fn()| redis.trial(name, test);
-    vec![
+    let mut trials = vec![
         Need::NOTHING.trial("requests_are_those_of_redis_protocol", requests::compare_with_crate),
         Need::NOTHING.trial("a_get_allocates_nothing", requests::get_without_allocating),
         against_redis("replies_are_the_same_in_resp2", || answers::compare(Protocol::Resp2)),
@@ -104,5 +105,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("streams_are_taken_apart_alike", parsing::compare),
         against_redis("connections_are_told_the_same", connections::compare),
         against_redis("connections_are_told_the_same_with_a_password", connections::compare_with_password),
-    ]
+    ];
+    trials.extend(redis_8::trials());
+    trials
 }

@@ -53,6 +53,16 @@ fn comparable(command: &Words, reply: &[u8]) -> String {
 }
 
 fn compare(release: Release, sequences: u64, random_commands: impl Fn(u64) -> Vec<Words>) {
+    compare_by(release, sequences, random_commands, comparable);
+}
+
+/// `comparable` returns the part of a command's reply that must be the same.
+pub(super) fn compare_by(
+    release: Release,
+    sequences: u64,
+    random_commands: impl Fn(u64) -> Vec<Words>,
+    comparable: impl Fn(&Words, &[u8]) -> String,
+) {
     let (redis, cluster) = (Redis::start_release(release), Cluster::with_data(3, &[STANDALONE]));
     let addresses = |setting: Setting| [setting.address(&cluster), redis.address()];
     for address in addresses(Setting::of(0)) {

@@ -101,7 +101,7 @@ pub(super) fn spec(command: &[Vec<u8>]) -> Option<&'static Spec> {
     look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok()
 }
 
-fn would_block(command: &[Vec<u8>]) -> bool {
+pub(super) fn would_block(command: &[Vec<u8>]) -> bool {
     let has_block = || command.iter().any(|word| word.eq_ignore_ascii_case(b"block"));
     spec(command).is_some_and(|spec| spec.may_block() && (spec.group != "stream" || has_block()))
 }

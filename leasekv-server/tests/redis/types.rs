@@ -9,10 +9,12 @@ use rand::{RngExt, SeedableRng};
 
 use super::answers::{Both, format_commands, now_ms, parse_commands};
 use super::server::Redis;
-use super::setting::{Setting, spec};
+use super::setting::{Setting, Words, spec};
 
 const SEQUENCES: u64 = 2_250;
 const COMMANDS: usize = 100;
+/// Replaces a line of a reply that may differ.
+pub(super) const ANY: &str = "?";
 
 /// Command templates for each type, separated by commas. A capital letter is replaced by a random word from [`words`],
 /// and `a|b` by either word. At each `?`, the command may end.
@@ -143,13 +145,20 @@ pub(super) fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str
                     reply[at].starts_with(':') && reply.get(at + 1).is_some_and(|next| next.starts_with(':'));
                 if is_delivery || ["idle", "seen-time", "radix-tree-keys", "radix-tree-nodes"].contains(&reply[at - 1])
                 {
-                    reply[at] = "";
+                    reply[at] = ANY;
                 }
             }
         }
         _ => {}
     }
     reply
+}
+
+/// Returns the part of a command's reply that must be the same.
+type Comparable<'a> = &'a dyn Fn(&Words, &[u8]) -> String;
+
+fn comparable_text(command: &Words, reply: &[u8]) -> String {
+    comparable(spec(command).map_or("", |spec| spec.name), text(reply).lines().collect()).join("\n")
 }
 
 fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
@@ -165,6 +174,7 @@ fn assert_same(
     keyspaces: &mut [Keyspace],
     commands: &[Vec<Vec<u8>>],
     once_tokens: &mut impl Iterator<Item = Option<usize>>,
+    comparable: Comparable,
 ) {
     let theirs = both.redis.run(commands);
     for (number, command) in commands.iter().enumerate() {
@@ -174,10 +184,9 @@ fn assert_same(
             if ours == theirs[number] {
                 continue;
             }
-            let (name, ours, theirs) = (spec(command).map_or("", |spec| spec.name), text(&ours), text(&theirs[number]));
             assert_eq!(
-                comparable(name, ours.lines().collect()),
-                comparable(name, theirs.lines().collect()),
+                comparable(command, &ours),
+                comparable(command, &theirs[number]),
                 "{:?}, after\n{}",
                 both.redis.setting,
                 format_commands(&commands[..=number])
@@ -186,11 +195,50 @@ fn assert_same(
     }
 }
 
-/// Runs random command sequences on a real Redis and on our keyspace, and compares the replies.
-///
-/// This also tests:
-/// - Snapshots: halfway through a sequence, a second keyspace is restored from a snapshot. It must reply identically.
-/// - Backups: at the end, our backup is loaded into Redis, and the data is compared again.
+/// Commands for an empty keyspace.
+pub(super) struct Sequence<'a> {
+    pub(super) setting: Setting,
+    /// The keyspace's log version.
+    pub(super) version: u32,
+    pub(super) commands: &'a [Words],
+    /// Requests that show all the data.
+    pub(super) reads: &'a [Words],
+    pub(super) comparable: Comparable<'a>,
+}
+
+impl Sequence<'_> {
+    /// Runs the commands on a real Redis and on our keyspace, and compares the replies.
+    ///
+    /// This also tests:
+    /// - `ONCE`: `rng` chooses the writes that get it.
+    /// - Snapshots: halfway through, a second keyspace is restored from a snapshot. It must reply identically.
+    /// - Backups: at the end, our backup is loaded into Redis, and the data is compared again.
+    pub(super) fn compare(&self, redis: &Redis, both: &mut Both, rng: &mut Xoshiro256PlusPlus) {
+        let Sequence { setting, version, commands, reads, comparable } = *self;
+        let mut once_tokens = (0..).map(|token| rng.random_ratio(1, 4).then_some(token));
+        let mut keyspaces = [Keyspace::new(setting.seed), Keyspace::new(0)];
+        let mut clock = keyspaces[0].clock();
+        clock.upgrade_to(version);
+        keyspaces[0].set_clock(clock);
+        keyspaces[0].set_time(now_ms());
+        both.begin(setting);
+        let (first, second) = commands.split_at(commands.len() / 2);
+        assert_same(both, &mut keyspaces[..1], first, &mut once_tokens, comparable);
+        let items = snapshot(&keyspaces[0]);
+        keyspaces[1].load_chunk(&items).expect("a snapshot");
+        assert_same(both, &mut keyspaces, &[second, reads].concat(), &mut once_tokens, comparable);
+        assert_eq!(snapshot(&keyspaces[0]), snapshot(&keyspaces[1]), "{setting:?}");
+
+        both.begin(setting);
+        let mut backup = Vec::new();
+        Export::begin(&keyspaces[0], 1 << 20).expect("few exports").write(&mut backup).expect("memory");
+        let restored = String::from_utf8(redis.answers(&backup)).expect("text");
+        assert!(!restored.contains("\n-"), "{setting:?}: {restored}");
+        assert_same(both, &mut keyspaces, reads, &mut once_tokens, comparable);
+    }
+}
+
+/// [Compares](Sequence::compare) random sequences of the [`TEMPLATES`].
 pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start();
     let mut both = Both::new(&redis, protocol);
@@ -201,30 +249,13 @@ pub(crate) fn compare(protocol: Protocol) {
         .collect();
     for seed in 0..SEQUENCES {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(2 * seed + protocol as u64);
-        let commands: Vec<_> =
-            (0..COMMANDS).map(|_| command(TEMPLATES[seed as usize % TEMPLATES.len()], &mut rng)).collect();
-        let mut once_tokens = (0..).map(|token| rng.random_ratio(1, 4).then_some(token));
-        let mut keyspaces = [Keyspace::new(seed), Keyspace::new(0)];
+        let templates = TEMPLATES[seed as usize % TEMPLATES.len()];
+        let commands: Vec<_> = (0..COMMANDS).map(|_| command(templates, &mut rng)).collect();
         // From log version 5 on, consumer groups count their lag as in Redis 8, not as in the Redis of this test.
-        let has_groups = TEMPLATES[seed as usize % TEMPLATES.len()].contains("xgroup");
-        let mut clock = keyspaces[0].clock();
-        clock.upgrade_to(if has_groups { SCRIPT_FIXES_VERSION } else { LATEST_VERSION });
-        keyspaces[0].set_clock(clock);
-        keyspaces[0].set_time(now_ms());
+        let version = if templates.contains("xgroup") { SCRIPT_FIXES_VERSION } else { LATEST_VERSION };
         let setting = Setting { protocol, ..Setting::of(seed) };
-        both.begin(setting);
-        let (first, second) = commands.split_at(COMMANDS / 2);
-        assert_same(&mut both, &mut keyspaces[..1], first, &mut once_tokens);
-        let items = snapshot(&keyspaces[0]);
-        keyspaces[1].load_chunk(&items).expect("a snapshot");
-        assert_same(&mut both, &mut keyspaces, &[second, &reads].concat(), &mut once_tokens);
-        assert_eq!(snapshot(&keyspaces[0]), snapshot(&keyspaces[1]), "{setting:?}");
-
-        let mut backup = b"flushall\r\n".to_vec();
-        Export::begin(&keyspaces[0], 1 << 20).expect("few exports").write(&mut backup).expect("memory");
-        let restored = String::from_utf8(redis.answers(&backup)).expect("text");
-        assert!(!restored.contains("\n-"), "{setting:?}: {restored}");
-        assert_same(&mut both, &mut keyspaces, &reads, &mut once_tokens);
+        let sequence = Sequence { setting, version, commands: &commands, reads: &reads, comparable: &comparable_text };
+        sequence.compare(&redis, &mut both, &mut rng);
     }
 }
 
@@ -240,5 +271,6 @@ pub(crate) fn compare_command_info() {
     let typed = table::all().iter().filter(|it| it.needs_types_version() && !skipped.contains(&it.name));
     let typed = typed.filter(|it| it.since <= "7.0.0");
     let commands: Vec<_> = typed.flat_map(|it| parse_commands(&[&format!("command info {}", it.name)])).collect();
-    assert_same(&mut Both::new(&redis, Protocol::Resp3), &mut [Keyspace::new(0)], &commands, &mut std::iter::empty());
+    let (both, no_tokens) = (&mut Both::new(&redis, Protocol::Resp3), &mut std::iter::empty());
+    assert_same(both, &mut [Keyspace::new(0)], &commands, no_tokens, &comparable_text);
 }

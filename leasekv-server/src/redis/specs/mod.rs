@@ -21,6 +21,8 @@ pub(super) const UNCOUNTED: u16 = u16::MAX;
 
 /// The log version of the commands that came with Redis 7.4, or that this server has gained with it.
 const REDIS_7_4_VERSION: u32 = super::LogVersion::REDIS_7_4.number();
+/// The log version of the commands that came with Redis 8.2 to 8.8.
+const REDIS_8_VERSION: u32 = super::LogVersion::REDIS_8.number();
 
 /// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
 /// a `match` on `Op`.
