@@ -152,7 +152,10 @@ class LongRound(Round):
         return promised_from
 
     def play_update(self, program: str) -> None:
-        """Each member gets `program`, follows for a while, and then leads for a while."""
+        """Each member gets `program`, follows for a while, and then leads for a while.
+
+        The last one causes the format upgrade, which must not disturb the clients of the others.
+        """
         self.cluster.program = program
         for server in reversed(self.lineup()):
             self.say(f"update {server}")
@@ -166,6 +169,9 @@ class LongRound(Round):
                 self.cluster.command("transfer", server.id)
                 self.check_calm()
                 check_kept(residents)
+        info = self.cluster.info(self.cluster.wait_until_healthy())
+        if info.get("log_version") != info.get("latest_log_version"):
+            raise Violation("all members run the new program, but the format was not upgraded")
 
     def check_calm(self) -> None:
         self.wait_until_ready()
