@@ -24,12 +24,31 @@ pub(crate) trait Element: Clone + Send + Sync + 'static {
     fn bytes(&self) -> usize;
 }
 
+/// Like [`Element`], for elements that have a second order: see [`Rope::by_rank`].
+pub(crate) trait Ranked: Clone + Send + Sync + 'static {
+    type Rank: Copy + Default + Ord + Send + Sync;
+
+    fn bytes(&self) -> usize;
+    fn rank(&self) -> Self::Rank;
+}
+
+impl<T: Element> Ranked for T {
+    type Rank = ();
+
+    fn bytes(&self) -> usize {
+        Element::bytes(self)
+    }
+
+    fn rank(&self) {}
+}
+
 /// A sequence that can be copied in constant time. See the module's documentation.
 #[derive(Clone, Debug)]
-pub(crate) struct Rope<T: Element>(Tree<Vec<T>>);
+pub(crate) struct Rope<T: Ranked>(Tree<Vec<T>>);
 
-impl<T: Element> Leaf for Vec<T> {
+impl<T: Ranked> Leaf for Vec<T> {
     type Key = T;
+    type Rank = T::Rank;
 
     const OVERHEAD_BYTES: usize = ELEMENT_BYTES;
 
@@ -64,15 +83,19 @@ impl<T: Element> Leaf for Vec<T> {
     fn touch(&self) -> usize {
         self[0].bytes()
     }
+
+    fn ranks(&self) -> impl Iterator<Item = T::Rank> {
+        self.iter().map(T::rank)
+    }
 }
 
-impl<T: Element> Default for Rope<T> {
+impl<T: Ranked> Default for Rope<T> {
     fn default() -> Self {
         Rope(Tree::default())
     }
 }
 
-impl<T: Element> Rope<T> {
+impl<T: Ranked> Rope<T> {
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -119,11 +142,35 @@ impl<T: Element> Rope<T> {
 
     /// Like [`partition_point`](Self::partition_point) for the elements at these positions. The predicate sees no others.
     pub(crate) fn partition_point_in(&self, range: &Range<usize>, is_before: impl Fn(&T) -> bool) -> usize {
-        let is_before = |at: usize, element: &T| at < range.start || at < range.end && is_before(element);
-        let Some((leaf, start)) = self.0.leaf_by_position(is_before) else {
-            return 0;
+        let (before, start) = self.leaf_before_in(range, is_before);
+        start + before.len()
+    }
+
+    /// Like [`search`](Self::search) for the elements at these positions.
+    pub(crate) fn search_in(
+        &self,
+        range: &Range<usize>,
+        compare: impl Fn(&T) -> Ordering,
+    ) -> Result<(usize, &T), usize> {
+        let (before, start) = self.leaf_before_in(range, |it| compare(it).is_le());
+        let end = start + before.len();
+        before.last().filter(|it| end > range.start && compare(it).is_eq()).map(|it| (end - 1, it)).ok_or(end)
+    }
+
+    /// The part of a leaf that precedes the partition point in `range`, and the position of that leaf.
+    fn leaf_before_in(&self, range: &Range<usize>, is_before: impl Fn(&T) -> bool) -> (&[T], usize) {
+        let begins_before = |at: usize, first: &T| at < range.start || at < range.end && is_before(first);
+        let Some((leaf, start)) = self.0.leaf_by_position(begins_before) else {
+            return (&[], 0);
         };
-        start + (start..).zip(leaf).take_while(|(at, it)| is_before(*at, it)).count()
+        let [low, high] = [range.start, range.end].map(|at| at.saturating_sub(start).min(leaf.len()));
+        (&leaf[..low + leaf[low..high].partition_point(is_before)], start)
+    }
+
+    /// The elements at these positions, in the order of their ranks, and then of their positions. Each takes logarithmic
+    /// time.
+    pub(crate) fn by_rank(&self, range: Range<usize>) -> impl Iterator<Item = &T> {
+        self.0.by_rank(range).filter_map(|at| self.get(at))
     }
 
     fn last_before(&self, is_before: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
@@ -179,7 +226,7 @@ impl<T: Element> Rope<T> {
 
 /// The elements in a range of a rope.
 #[derive(Clone, Debug)]
-pub(crate) struct Iter<'a, T: Element> {
+pub(crate) struct Iter<'a, T: Ranked> {
     rope: &'a Rope<T>,
     range: Range<usize>,
     /// The remaining elements of the leaf that `next` is reading.
@@ -188,7 +235,7 @@ pub(crate) struct Iter<'a, T: Element> {
     back: &'a [T],
 }
 
-impl<'a, T: Element> Iterator for Iter<'a, T> {
+impl<'a, T: Ranked> Iterator for Iter<'a, T> {
     type Item = &'a T;
 
     fn next(&mut self) -> Option<&'a T> {
@@ -205,7 +252,7 @@ impl<'a, T: Element> Iterator for Iter<'a, T> {
     }
 }
 
-impl<'a, T: Element> DoubleEndedIterator for Iter<'a, T> {
+impl<'a, T: Ranked> DoubleEndedIterator for Iter<'a, T> {
     fn next_back(&mut self) -> Option<&'a T> {
         let at = self.range.next_back()?;
         if self.back.is_empty() {
@@ -216,7 +263,7 @@ impl<'a, T: Element> DoubleEndedIterator for Iter<'a, T> {
     }
 }
 
-impl<T: Element> ExactSizeIterator for Iter<'_, T> {}
+impl<T: Ranked> ExactSizeIterator for Iter<'_, T> {}
 
 #[cfg(test)]
 mod tests {
@@ -225,7 +272,13 @@ mod tests {
 
     use super::*;
 
-    impl Element for usize {
+    impl Ranked for usize {
+        type Rank = usize;
+
+        fn rank(&self) -> usize {
+            self % 101
+        }
+
         fn bytes(&self) -> usize {
             *self
         }
@@ -242,6 +295,11 @@ mod tests {
             let third = vector.len() / 3..vector.len() / 3 * 2;
             let before = third.start + vector[third.clone()].partition_point(|it| *it < number);
             assert_eq!(rope.partition_point_in(&third, |it| *it < number), before);
+            let is_there = third.contains(&before) && vector[before] == number;
+            assert_eq!(
+                rope.search_in(&third, |it| it.cmp(&number)),
+                if is_there { Ok((before, &number)) } else { Err(before) }
+            );
             let is_growing = step / 20_000 % 2 == 0;
             match found {
                 Ok(at) if is_growing => {
@@ -265,6 +323,9 @@ mod tests {
         for (rope, vector) in copies {
             assert!(rope.iter().eq(&vector) && rope.iter().rev().eq(vector.iter().rev()));
             assert_eq!((rope.len(), rope.bytes()), (vector.len(), vector.iter().sum()));
+            let mut ranked = vector[vector.len() / 3..vector.len() / 2].to_vec();
+            ranked.sort_by_key(Ranked::rank);
+            assert!(rope.by_rank(vector.len() / 3..vector.len() / 2).eq(&ranked));
         }
     }
 

@@ -1,6 +1,8 @@
 //! A B-tree that can be copied in constant time. Each node stores the size of its subtree, so elements are found by
 //! their position. How a leaf holds its elements is left to [`Leaf`].
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::fmt;
 use std::mem::{replace, take};
 use std::ops::Range;
@@ -19,6 +21,8 @@ const GROWTH: usize = 4;
 pub(crate) trait Leaf: Clone + Default + Send + Sync + 'static {
     /// What branches keep of a leaf's first element, so that a search need not visit the leaf.
     type Key: Clone + Send + Sync;
+    /// A second order of the elements, for [`Tree::by_rank`]. `()` if there is none, which costs nothing.
+    type Rank: Copy + Default + Ord + Send + Sync;
 
     /// The typical memory overhead per element, in bytes.
     const OVERHEAD_BYTES: usize;
@@ -35,6 +39,10 @@ pub(crate) trait Leaf: Clone + Default + Send + Sync + 'static {
     /// Loads what a search reads first into the CPU cache. Returns a meaningless number.
     fn touch(&self) -> usize;
 
+    fn ranks(&self) -> impl Iterator<Item = Self::Rank> {
+        std::iter::empty()
+    }
+
     /// Moves the elements to new allocations.
     fn relocate(&mut self) {
         *self = self.clone();
@@ -44,13 +52,14 @@ pub(crate) trait Leaf: Clone + Default + Send + Sync + 'static {
 #[derive(Clone, Default)]
 pub(crate) struct Tree<L: Leaf>(Option<Subtree<L>>);
 
-/// A node with its cached size and first key. It is never empty.
+/// A node with its cached size, first key and lowest rank. It is never empty.
 #[derive(Clone)]
 pub(crate) struct Subtree<L: Leaf> {
     node: Arc<Node<L>>,
     len: usize,
     bytes: usize,
     pub first: L::Key,
+    lowest: L::Rank,
 }
 
 #[derive(Clone)]
@@ -141,11 +150,47 @@ impl<L: Leaf> Tree<L> {
     /// Like [`leaf_by`](Self::leaf_by), for a slower search that also sees the position of each key.
     pub(super) fn leaf_by_position(&self, is_before: impl Fn(usize, &L::Key) -> bool) -> Option<(&L, usize)> {
         self.descend(|children, mut start| {
-            let before = children.windows(2).take_while(|pair| {
-                start += pair[0].len;
-                is_before(start, &pair[1].first)
-            });
-            before.count()
+            let (mut low, mut high) = (0, children.len());
+            while high - low > 1 {
+                let middle = low.midpoint(high);
+                let at = start + children[low..middle].iter().map(|child| child.len).sum::<usize>();
+                match is_before(at, &children[middle].first) {
+                    true => (low, start) = (middle, at),
+                    false => high = middle,
+                }
+            }
+            low
+        })
+    }
+
+    /// Lists the positions in `range` by the ranks of their elements, and then by position. It opens only the subtrees
+    /// that have one of the listed elements, or an end of the range.
+    pub(super) fn by_rank(&self, range: Range<usize>) -> impl Iterator<Item = usize> {
+        // The heap has elements, and the subtrees that are not opened yet. Those have an index in `nodes`.
+        let mut nodes = Vec::from_iter(self.0.iter().filter(|_| !range.is_empty()).map(|root| &*root.node));
+        let mut heap = BinaryHeap::from_iter(nodes.first().map(|_| Reverse((L::Rank::default(), 0, Some(0)))));
+        std::iter::from_fn(move || {
+            loop {
+                let Reverse((_, mut at, node)) = heap.pop()?;
+                match node.map(|index: usize| nodes[index]) {
+                    None => return Some(at),
+                    Some(Node::Leaf(leaf)) => {
+                        let within = leaf.ranks().zip(at..).filter(|(_, at)| range.contains(at));
+                        heap.extend(within.map(|(rank, at)| Reverse((rank, at, None))));
+                    }
+                    Some(Node::Branch(children)) => {
+                        heap.reserve(children.len());
+                        nodes.reserve(children.len());
+                        for child in children {
+                            if at < range.end && range.start < at + child.len {
+                                heap.push(Reverse((child.lowest, at, Some(nodes.len()))));
+                                nodes.push(&child.node);
+                            }
+                            at += child.len;
+                        }
+                    }
+                }
+            }
         })
     }
 
@@ -269,12 +314,21 @@ impl<L: Leaf> Node<L> {
             Node::Branch(children) => children[0].first.clone(),
         }
     }
+
+    fn lowest(&self) -> L::Rank {
+        let lowest = match self {
+            _ if size_of::<L::Rank>() == 0 => None,
+            Node::Leaf(leaf) => leaf.ranks().min(),
+            Node::Branch(children) => children.iter().map(|child| child.lowest).min(),
+        };
+        lowest.unwrap_or_default()
+    }
 }
 
 impl<L: Leaf> Subtree<L> {
     fn of(node: Node<L>) -> Subtree<L> {
-        let ((len, bytes), first) = (node.size(), node.first());
-        Subtree { node: Arc::new(node), len, bytes, first }
+        let ((len, bytes), first, lowest) = (node.size(), node.first(), node.lowest());
+        Subtree { node: Arc::new(node), len, bytes, first, lowest }
     }
 
     fn new_leaf(insert: impl FnOnce(&mut L, usize)) -> Subtree<L> {
@@ -300,6 +354,7 @@ impl<L: Leaf> Subtree<L> {
             let new = Subtree::new_leaf(change);
             return Some(if at == 0 { replace(self, new) } else { new });
         }
+        let mut keeps_lowest = false;
         let right = match Arc::make_mut(&mut self.node) {
             Node::Leaf(leaf) => {
                 change(leaf, at);
@@ -311,7 +366,9 @@ impl<L: Leaf> Subtree<L> {
                 let number = locate(children, self.len, &mut offset);
                 let child = &mut children[number];
                 let (len, bytes) = (self.len - child.len, self.bytes - child.bytes);
+                let lowest = child.lowest;
                 let split = child.change(offset, adds_at_end, change);
+                keeps_lowest = split.is_none() && child.lowest == lowest;
                 let has_shrunk = bytes + child.bytes < self.bytes;
                 (self.len, self.bytes) = (len + child.len, bytes + child.bytes);
                 if let Some(split) = split {
@@ -325,6 +382,9 @@ impl<L: Leaf> Subtree<L> {
         };
         if at == 0 {
             self.first = self.node.first();
+        }
+        if !keeps_lowest {
+            self.lowest = self.node.lowest();
         }
         let right = Subtree::of(right?);
         (self.len, self.bytes) = (self.len - right.len, self.bytes - right.bytes);
@@ -378,7 +438,7 @@ impl<L: Leaf> Subtree<L> {
                 merge_with_siblings(children, first);
             }
         }
-        (self.len, self.bytes) = self.node.size();
+        ((self.len, self.bytes), self.lowest) = (self.node.size(), self.node.lowest());
         if removes_first {
             self.first = self.node.first();
         }
@@ -404,6 +464,7 @@ fn merge_if_small<L: Leaf>(children: &mut Vec<Subtree<L>>, left: usize) {
             _ => unreachable!("all leaves have the same depth"),
         }
         (first.len, first.bytes) = (first.len + second.len, first.bytes + second.bytes);
+        first.lowest = first.lowest.min(second.lowest);
         children.remove(left + 1);
     }
 }
