@@ -113,17 +113,19 @@ impl Member {
         let Some(wait) = keyspace.blocking_pop(request.spec, args) else {
             return;
         };
-        let skip_check = if self.has_slow_link(wait.timeout) {
-            // Checking first costs a second round trip. The client may give up meanwhile.
-            SkipCheck::Always
-        } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
-            // In two cases, a pop with no older pop ahead of it skips the check. First, an earlier request of its
-            // connection is waiting, and may be a push that gives the pop data. Second, this member's connection to the
-            // leader is slow, and the member currently wakes no pops.
-            SkipCheck::IfOldest
-        } else {
-            SkipCheck::Never
-        };
+        let has_idle_entry = |key: &_| keyspace.claim_times(args, *key, self.core.log_ms()).next().is_some();
+        let skip_check =
+            if self.has_slow_link(wait.timeout) || wait.claim.is_some() && wait.keys.iter().any(has_idle_entry) {
+                // Checking first costs a second round trip. On a slow link, the client may give up meanwhile.
+                SkipCheck::Always
+            } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
+                // In two cases, a pop with no older pop ahead of it skips the check. First, an earlier request of its
+                // connection is waiting, and may be a push that gives the pop data. Second, this member's connection to the
+                // leader is slow, and the member currently wakes no pops.
+                SkipCheck::IfOldest
+            } else {
+                SkipCheck::Never
+            };
         if self.clients.blocked.admit(request, args, wait, skip_check, keyspace) == Admission::Run {
             return;
         }

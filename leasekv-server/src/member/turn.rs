@@ -338,6 +338,7 @@ impl Member {
             core.progress.deadline(),
             core.next_check_of_copy(),
             blocked.next_timeout(),
+            blocked.next_idle_ms().map(|ms| core.now() + Duration::from_millis(ms.saturating_sub(core.log_ms()))),
             served.oldest_trial_time().map(|at| core.progress.timeout_at(at, SERVED_TIMEOUT)),
             agenda.next_entry_wakeup(core, requests, inbox),
             agenda.next_expiry_wakeup(core, requests, inbox),

@@ -337,6 +337,8 @@ impl Spec {
             // Only a trial can shorten such a time.
             Op::Set | Op::Getex | Op::Expireat | Op::Pexpireat => FarExpiry::of(spec, args).is_some(),
             Op::Hgetex => field_ttls::may_repeat_values(args),
+            // Each new pending entry counts with the name of its group.
+            Op::Xnack => args.iter().skip(4).any(|word| word.eq_ignore_ascii_case(b"force")),
             _ => spec.is_always_expensive,
         }
     }

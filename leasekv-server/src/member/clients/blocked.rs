@@ -46,6 +46,10 @@
 //! a pop that has been making way since its arrival, and so has never found its keys empty, runs once before it times
 //! out. A null reply would wrongly say that its keys were empty.
 //!
+//! An `XREADGROUP … CLAIM` also waits for pending entries to become idle, in a second queue at each key. That queue is
+//! examined [at such times](super::idle), too. It ignores the claims of other members, whose clients may want only new
+//! entries. So each member wakes a client for an idle entry, and all but one get nothing.
+//!
 //! # Why it is correct
 //!
 //! This module only chooses when a request runs. The pop itself is an ordinary replicated write, so the order of the
@@ -97,6 +101,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::claims::{Claims, group_id};
+use super::idle::IdleTimers;
 use super::replies::Replies;
 use super::request::{ConnectionId, Packed, Submitted};
 use super::waiters::{Position, Queue, State, Supply, Waiter, Waiters};
@@ -104,7 +109,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Group, Keyspace, Spec};
+use crate::redis::{Error, Group, Keyspace, Spec, unpack};
 use leasekv::consensus::{Index, Time};
 
 /// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
@@ -133,7 +138,8 @@ pub(crate) enum SkipCheck {
     /// queue.
     IfOldest,
     /// Always skip the check, because the connection to the leader is very slow. A check and then a pop would take two
-    /// round trips. The client may give up during the second one, and the popped element would be lost.
+    /// round trips. The client may give up during the second one, and the popped element would be lost. This is also used if
+    /// an `XREADGROUP … CLAIM` has an idle entry to take.
     Always,
 }
 
@@ -183,6 +189,9 @@ pub(crate) struct Blocked {
     deferred: BTreeSet<KeyId>,
     /// The waiters that have joined their queues since the keys were last examined. Some may have left again.
     newcomers: Vec<Position>,
+    idle_timers: IdleTimers,
+    /// This member's estimate of the clock that expires keys.
+    log_ms: u64,
 }
 
 /// How waiters begin and end.
@@ -319,6 +328,17 @@ impl Blocked {
         first.into_iter().chain(self.claims.deadline()).min()
     }
 
+    /// When a pending entry next becomes idle enough for a queued pop, on the clock that expires keys.
+    pub(crate) fn next_idle_ms(&self) -> Option<u64> {
+        self.idle_timers.next_ms()
+    }
+
+    /// Records this member's estimate of the clock that expires keys. Call it before [`take_ready`](Self::take_ready).
+    pub(crate) fn note_log_time(&mut self, log_ms: u64) {
+        self.log_ms = log_ms;
+        self.changed.extend(std::iter::from_fn(|| self.idle_timers.take_due(log_ms)));
+    }
+
     /// Wakes all queued waiters, oldest first, except those for whose connection `stays` returns `true`.
     pub(crate) fn take_all(&mut self, stays: impl Fn(ConnectionId) -> bool) -> Vec<Packed> {
         let leaving =
@@ -339,6 +359,11 @@ impl Blocked {
     fn end(&mut self, position: Position) -> Waiter {
         self.claims.release(position);
         let waiter = self.waiters.remove(position);
+        for &key in waiter.wait.keys.iter().filter(|_| waiter.wait.claim.is_some()) {
+            if self.waiters.queues(key).all(|queue| queue.min_idle_ms.is_none()) {
+                self.idle_timers.set(key, None);
+            }
+        }
         // An element may have been reserved for this waiter, and not taken. So examine the next waiters.
         if waiter.state.is_underway() {
             self.note_changes(waiter.wait.keys.iter().copied().map(Some));
@@ -457,7 +482,7 @@ impl Blocked {
         // A pop is queued under each of its keys, and `has_empty_keys` reads all of them. So check each pop only once.
         let mut visited = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
-            let mut oldest_rival = None;
+            let (mut oldest_rival, mut next_idle_ms) = (None, None);
             for queue in Vec::from_iter(self.waiters.queues(key)) {
                 // A pop that was making way may time out normally once it has seen its keys empty.
                 while let Some(first) = self.waiters.first_making_way(key, queue)
@@ -468,6 +493,11 @@ impl Blocked {
                 }
                 if defers_pops && queue.pops {
                     self.deferred.insert(key);
+                    continue;
+                }
+                if queue.min_idle_ms.is_some() {
+                    let due_ms = self.examine_idle(key, queue, ExaminedState::Applied, keyspace, &mut wakeups);
+                    next_idle_ms = next_idle_ms.into_iter().chain(due_ms).min();
                     continue;
                 }
                 let Some(unserved) = self.examine(key, queue, ExaminedState::Applied, keyspace, &mut wakeups) else {
@@ -484,6 +514,7 @@ impl Blocked {
                 }
             }
             self.claims.note_yielding(key, oldest_rival, now);
+            self.idle_timers.set(key, next_idle_ms);
         }
         wakeups
     }
@@ -529,7 +560,9 @@ impl Blocked {
         // Skip a missing list or sorted set. A pop in this queue may have an element at another of its keys, but the
         // other key's queue decides who gets that element. A missing stream is examined, because it makes `XREADGROUP`
         // fail.
-        if queue.kind == Group::Stream || keyspace.has_key(key) {
+        if queue.min_idle_ms.is_some() {
+            self.examine_idle(key, queue, ExaminedState::Trial, keyspace, &mut wakeups);
+        } else if queue.kind == Group::Stream || keyspace.has_key(key) {
             self.examine(key, queue, ExaminedState::Trial, keyspace, &mut wakeups);
         }
         if let Some((position, error)) = wakeups.failed.pop_first() {
@@ -604,6 +637,40 @@ impl Blocked {
         None
     }
 
+    /// Like [`examine`](Self::examine), for a queue that waits for idle entries. Returns the time at which its first
+    /// remaining pop gets one, unless that depends on the result of a running pop.
+    fn examine_idle(
+        &self,
+        key: KeyId,
+        queue: Queue,
+        examined: ExaminedState,
+        keyspace: &Keyspace,
+        wakeups: &mut Wakeups,
+    ) -> Option<u64> {
+        let is_trial = examined == ExaminedState::Trial;
+        let (now_ms, until_ms) =
+            if is_trial { (keyspace.time_ms(), keyspace.time_ms()) } else { (self.log_ms, u64::MAX) };
+        let count = |position| self.waiters[position].wait.claim.map_or(0, |claim| claim.count);
+        let mut queued = self.waiters.queued(key, queue).peekable();
+        let (args, _) = unpack(&self.waiters[*queued.peek()?].wait.request).expect("this process packed the request");
+        let mut times = keyspace.claim_times(&args, key, until_ms);
+        // The entries that go to the pops ahead. One that only checks is behind.
+        let ahead = self.waiters.reserving(key, queue).filter(|it| self.waiters[*it].state != State::Checking);
+        let mut taken = ahead.map(count).fold(0, usize::saturating_add);
+        for position in queued.filter(|position| !wakeups.failed.contains_key(position)) {
+            if taken == usize::MAX {
+                break;
+            }
+            let (_, due_ms) = times.by_ref().enumerate().find(|(at, due_ms)| *at == taken || *due_ms > now_ms)?;
+            if due_ms > now_ms {
+                return Some(due_ms);
+            }
+            wakeups.ready.entry(position).or_default();
+            taken = if is_trial || count(position) == usize::MAX { usize::MAX } else { count(position) - 1 };
+        }
+        None
+    }
+
     /// Whether a waiter is a new pop that had an element at its admission, and has been put into the log since. A trial
     /// then no longer sees that element, so it need not be reserved. For a pop that was admitted without an element,
     /// the result is always `false`: that pop may have taken nothing, so an element must stay reserved for it.
@@ -614,7 +681,7 @@ impl Blocked {
 
     /// The connections of the oldest `count` pops, queued or woken, that wait for a value of type `kind` at `key`.
     pub(super) fn oldest_pops(&self, key: KeyId, kind: Group, count: usize) -> Vec<ConnectionId> {
-        let queue = Queue { kind, consumer_group: group_id(b""), pops: true };
+        let queue = Queue { kind, consumer_group: group_id(b""), pops: true, min_idle_ms: None };
         let woken = self.waiters.reserving(key, queue).filter(|position| self.waiters[*position].state == State::Woken);
         let oldest = BTreeSet::from_iter(self.waiters.queued(key, queue).take(count).chain(woken.take(count)));
         oldest.into_iter().take(count).map(|position| self.waiters[position].request.connection).collect()

@@ -112,6 +112,7 @@ impl Scene {
     /// Wakes requests, and times out others. Returns the woken clients.
     fn wake(&mut self) -> Vec<u64> {
         let Clients { blocked, replies, .. } = &mut self.clients;
+        blocked.note_log_time(self.keyspace.time_ms());
         let woken = blocked.take_ready(&self.keyspace, replies, self.now, self.defers_pops, |_| true);
         let clients = woken.iter().map(|(request, _)| request.connection.0).collect();
         self.dispatched.extend(woken);

@@ -467,6 +467,7 @@ impl Clients {
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
         // Do not reserve an element for a client that is not reading its replies.
         self.paused.connections().for_each(|connection| self.blocked.note_not_run(connection));
+        self.blocked.note_log_time(core.log_ms());
         let may_claim = |connection| self.table.is_standalone(connection);
         self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }

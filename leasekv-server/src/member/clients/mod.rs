@@ -14,6 +14,7 @@
 //! | `tracking` | `CLIENT TRACKING`: sends invalidations to clients that cache keys |
 //! | `claims` | keeps the order of arrival among clients that are blocked at different members |
 //! | `waiters` | the blocking requests, with their states and queues |
+//! | `idle` | when pending entries become idle enough for a blocked `XREADGROUP … CLAIM` |
 //! | `blocked` | decides when blocking requests wait and run |
 //! | `paused` | reads that wait until their client has taken earlier replies |
 //! | `proposal` | the requests that share a log entry |
@@ -27,6 +28,7 @@ mod blocked_tests;
 mod claims;
 mod connections;
 mod direct;
+mod idle;
 mod paused;
 mod proposal;
 mod replies;

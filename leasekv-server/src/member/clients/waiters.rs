@@ -99,14 +99,22 @@ pub(crate) struct Queue {
     pub(super) consumer_group: GroupId,
     /// Whether the waiters consume the data. `false` for `XREAD`.
     pub(super) pops: bool,
+    /// An `XREADGROUP … CLAIM` is in two queues at each key: with all pops of its group for new entries, and with those
+    /// that have the same minimum idle time for pending entries. This is set for the second.
+    pub(super) min_idle_ms: Option<u64>,
 }
 
 impl Queue {
     /// No waiter's queue sorts before this one.
-    const FIRST: Queue = Queue { kind: Group::List, consumer_group: 0, pops: false };
+    const FIRST: Queue = Queue { kind: Group::List, consumer_group: 0, pops: false, min_idle_ms: None };
 
     fn of(spec: &Spec, wait: &BlockingRequest) -> Queue {
-        Queue { kind: spec.properties.group, consumer_group: group_id(&wait.group), pops: spec.kind == Kind::Write }
+        Queue {
+            kind: spec.properties.group,
+            consumer_group: group_id(&wait.group),
+            pops: spec.kind == Kind::Write,
+            min_idle_ms: None,
+        }
     }
 
     fn slots_at(self, key: KeyId) -> RangeInclusive<QueueSlot> {
@@ -146,7 +154,9 @@ impl Waiter {
     }
 
     fn slots(&self, position: Position) -> impl Iterator<Item = QueueSlot> {
-        self.wait.keys.iter().map(move |key| (*key, self.queue, position))
+        let for_idle = self.wait.claim.map(|it| Queue { min_idle_ms: Some(it.min_idle_ms), ..self.queue });
+        let queues = std::iter::once(self.queue).chain(for_idle);
+        queues.flat_map(move |queue| self.wait.keys.iter().map(move |key| (*key, queue, position)))
     }
 
     /// Computes how much data the waiter's keys have now. Returns an error if the request has become invalid, for
@@ -196,8 +206,13 @@ impl Waiters {
         self.last_position += 1;
         let earlier = self.by_connection.insert(request.connection, self.last_position);
         assert_eq!(earlier, None, "a connection has one waiter");
-        let wait =
-            BlockingRequest { timeout: Duration::ZERO, keys: Vec::new(), group: Vec::new(), request: Vec::new() };
+        let wait = BlockingRequest {
+            timeout: Duration::ZERO,
+            keys: Vec::new(),
+            group: Vec::new(),
+            claim: None,
+            request: Vec::new(),
+        };
         let waiter = Waiter { state: State::Arrived, request, wait, queue: Queue::FIRST, since };
         self.all.insert(self.last_position, Box::new(waiter));
     }
@@ -226,11 +241,11 @@ impl Waiters {
             include(&mut self.by_deadline, (waiter.deadline(), position), new.may_time_out());
         }
         if old.reserves_element() != new.reserves_element() && waiter.queue.pops {
-            for &key in &waiter.wait.keys {
-                let positions = self.reserving.entry((key, waiter.queue)).or_default();
+            for (key, queue, _) in waiter.slots(position) {
+                let positions = self.reserving.entry((key, queue)).or_default();
                 include(positions, position, new.reserves_element());
                 if positions.is_empty() {
-                    self.reserving.remove(&(key, waiter.queue));
+                    self.reserving.remove(&(key, queue));
                 }
             }
         }

@@ -234,9 +234,10 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
 
 /// Whether a command is XREAD or XREADGROUP with the option BLOCK, in a version that refuses that.
 fn has_forbidden_block(spec: &Spec, words: &[&[u8]], host: &Host) -> bool {
+    let version = LogVersion::new(host.version());
     spec.may_block()
-        && !LogVersion::new(host.version()).has_options_of_7_4()
-        && XreadArgs::parse(words).is_ok_and(|reading| reading.timeout.is_some())
+        && !version.has_options_of_7_4()
+        && XreadArgs::parse_in(words, version).is_ok_and(|reading| reading.timeout.is_some())
 }
 
 /// Converts the Lua arguments of `redis.call` to strings.

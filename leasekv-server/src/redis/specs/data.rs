@@ -1,12 +1,12 @@
 //! The commands that read and write keys, and those that run scripts.
 
-use super::{REDIS_7_4_VERSION, momentary, read, special, write};
+use super::{REDIS_7_4_VERSION, REDIS_8_VERSION, momentary, read, special, write};
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::keyspace::commands::Order::{Ascending, Descending};
 use crate::redis::keyspace::commands::combining::Operation;
 use crate::redis::keyspace::commands::lists::End;
 use crate::redis::keyspace::commands::ranges::{By, Form};
-use crate::redis::keyspace::commands::streams::{entries, groups, info, reading};
+use crate::redis::keyspace::commands::streams::{entries, groups, info, reading, references};
 use crate::redis::keyspace::commands::{
     bitmaps, combining, expiry, field_ttls, hashes, hyperloglogs, lists, names, objects, ranges, scans, sets,
     sorted_sets, sorting, strings, tables,
@@ -573,9 +573,13 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "RW update", categories: "write stream fast",
         group: "stream", since: "5.0.0", syntax: "key group id [id ...]",
         summary: "Acknowledge pending entries", ..write(groups::xack) },
+    Spec { name: "xackdel", version: REDIS_8_VERSION, arity: -6, flags: "write fast", keys: (1, 1, 1),
+        key_flags: "RW update delete", categories: "write stream fast",
+        group: "stream", since: "8.2.0", syntax: "key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...]",
+        summary: "Acknowledge pending entries, and remove them", ..write(references::xackdel) },
     Spec { name: "xadd", op: Xadd, arity: -5, flags: "write denyoom fast", keys: (1, 1, 1),
         key_flags: "RW update", categories: "write stream fast", tips: "nondeterministic_output",
-        group: "stream", since: "5.0.0", syntax: "key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]",
+        group: "stream", since: "5.0.0", syntax: "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]",
         summary: "Append an entry", ..write(entries::xadd) },
     Spec { name: "xautoclaim", is_always_expensive: true, arity: -6, flags: "write fast", keys: (1, 1, 1),
         key_flags: "RW delete", categories: "write stream fast", tips: "nondeterministic_output",
@@ -588,7 +592,11 @@ pub(super) const SPECS: &[Spec] = &[
     Spec { name: "xdel", arity: -3, flags: "write fast", keys: (1, 1, 1),
         key_flags: "RW delete", categories: "write stream fast",
         group: "stream", since: "5.0.0", syntax: "key id [id ...]",
-        summary: "Remove entries by their IDs", ..write(entries::xdel) },
+        summary: "Remove entries by their IDs", ..write(references::xdel) },
+    Spec { name: "xdelex", version: REDIS_8_VERSION, arity: -5, flags: "write fast", keys: (1, 1, 1),
+        key_flags: "RW delete", categories: "write stream fast",
+        group: "stream", since: "8.2.0", syntax: "key [KEEPREF|DELREF|ACKED] IDS numids id [id ...]",
+        summary: "Remove entries by their IDs, with regard to the consumer groups", ..write(references::xdelex) },
     Spec { name: "xgroup", arity: -2, flags: "", keys: (0, 0, 0),
         key_flags: "", categories: "slow",
         group: "stream", since: "5.0.0", syntax: "",
@@ -633,6 +641,10 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "RO", categories: "read stream fast",
         group: "stream", since: "5.0.0", syntax: "key",
         summary: "The number of entries", ..read(entries::xlen) },
+    Spec { name: "xnack", op: Xnack, version: REDIS_8_VERSION, arity: -7, flags: "write fast", keys: (1, 1, 1),
+        key_flags: "RW update", categories: "write stream fast",
+        group: "stream", since: "8.8.0", syntax: "key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
+        summary: "Release pending entries, so that any consumer can claim them at once", ..write(groups::xnack) },
     Spec { name: "xpending", arity: -3, flags: "readonly", keys: (1, 1, 1),
         key_flags: "RO access", categories: "read stream slow", tips: "nondeterministic_output",
         group: "stream", since: "5.0.0", syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
@@ -647,7 +659,7 @@ pub(super) const SPECS: &[Spec] = &[
         summary: "The entries after an ID, or wait for one", ..read(reading::xread) },
     Spec { name: "xreadgroup", is_always_expensive: true, arity: -7, flags: "write blocking movablekeys", keys: (0, 0, 0),
         key_flags: "RO access", categories: "write stream slow blocking",
-        group: "stream", since: "5.0.0", syntax: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]",
+        group: "stream", since: "5.0.0", syntax: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
         summary: "Deliver entries to a consumer of a group, or wait for one", ..write(reading::xreadgroup) },
     Spec { name: "xrevrange", arity: -4, flags: "readonly", keys: (1, 1, 1),
         key_flags: "RO access", categories: "read stream slow",
@@ -659,7 +671,7 @@ pub(super) const SPECS: &[Spec] = &[
         summary: "Set the last ID of a stream", ..write(entries::xsetid) },
     Spec { name: "xtrim", op: Xtrim, arity: -4, flags: "write", keys: (1, 1, 1),
         key_flags: "RW delete", categories: "write stream slow", tips: "nondeterministic_output",
-        group: "stream", since: "5.0.0", syntax: "key MAXLEN|MINID [=|~] threshold [LIMIT count]",
+        group: "stream", since: "5.0.0", syntax: "key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]",
         summary: "Remove the oldest entries", ..write(entries::xtrim) },
     // Commands for keys with any type of value.
     Spec { name: "copy", version: OUTCOME_VERSION, arity: -3, flags: "write denyoom", keys: (1, 2, 1),

@@ -306,6 +306,7 @@ fn with_room(bytes: &[u8], room: usize) -> Vec<u8> {
 
 impl<L: Layout> Leaf for Block<L> {
     type Key = L::Key;
+    type Rank = ();
 
     const OVERHEAD_BYTES: usize = L::OVERHEAD_BYTES;
 

@@ -102,6 +102,10 @@ impl Entries {
         self.range(0..usize::MAX)
     }
 
+    pub(crate) fn get(&self, id: EntryId) -> Option<Entry<'_>> {
+        self.range(self.partition_point(|it| it < id)..usize::MAX).next().filter(|it| it.id == id)
+    }
+
     /// The position of the first entry for whose ID `is_before` is `false`.
     pub(super) fn partition_point(&self, is_before: impl Fn(EntryId) -> bool) -> usize {
         self.rows.partition_point(|id| is_before(*id), |mut row| is_before(take_id(&mut row)))

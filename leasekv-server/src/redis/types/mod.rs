@@ -12,7 +12,7 @@
 //! | `table` | a map from names to values, and the sets built on it |
 //! | `sorted_set` | a sorted set |
 //! | `hash` | a hash, with the deadlines of its fields |
-//! | `entries`, `stream` | the entries of a stream, and the stream with its consumer groups |
+//! | `entries`, `pending`, `stream` | the entries of a stream, its pending entries, and the stream with its consumer groups |
 //! | `size` | the counts of memory |
 //! | `packing` | small collections inside their items |
 //! | `rows` | the encoding of collections in snapshots and backups |
@@ -22,6 +22,7 @@ mod entries;
 mod hash;
 mod list;
 mod packing;
+pub(super) mod pending;
 pub(crate) mod rows;
 mod sequence;
 mod size;

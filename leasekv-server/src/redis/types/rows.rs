@@ -130,6 +130,14 @@ pub(crate) fn field_deadline(row: &[u8]) -> Option<(&[u8], u64)> {
     Some((name, deadline_ms?))
 }
 
+/// If a stream's `row` is an entry that XNACK has released, a value that sorts such rows in the order of their release.
+pub(crate) fn release_order(row: &[u8]) -> Option<impl Ord + use<>> {
+    match postcard::from_bytes(row) {
+        Ok(Row::Released { turn, .. }) => Some(turn),
+        _ => None,
+    }
+}
+
 /// Builds the Redis requests that restore one encoded `row` of the stream `key`, such as an entry or a consumer group.
 ///
 /// `is_first` marks the stream's first row. `to_unix_ms` converts stored times to Unix milliseconds.
@@ -152,7 +160,7 @@ pub(crate) fn restore_stream_requests(
                 "",
             )]
         }
-        Row::Past(past) => {
+        Row::Past(past) | Row::PastWithTurn(past, _) => {
             // To create an empty stream, add a dummy entry and trim it away with `MAXLEN 0`.
             let creation = is_first.then(|| request("XADD", &[], &format!("MAXLEN 0 {} x y", EntryId(0, 1))));
             let max_deleted = past.max_deleted.min(past.last_id);
@@ -165,7 +173,10 @@ pub(crate) fn restore_stream_requests(
             &format!("{} ENTRIESREAD {}", it.last_id, it.read.unwrap_or(-1)),
         )],
         Row::Consumer(it) => vec![request("XGROUP CREATECONSUMER", &[&it.group, &it.name], "")],
-        Row::Pending(it) => {
+        Row::Released { group, id, deliveries, .. } => {
+            vec![request("XNACK", &[&group], &format!("FAIL IDS 1 {id} RETRYCOUNT {deliveries} FORCE"))]
+        }
+        Row::Pending(it) | Row::PendingWithTurn(it, _) => {
             let rest =
                 format!("0 {} TIME {} RETRYCOUNT {} JUSTID FORCE", it.id, to_unix_ms(it.delivered_ms), it.deliveries);
             vec![request("XCLAIM", &[&it.group, &it.consumer], &rest)]

@@ -6,6 +6,7 @@ use std::ops::{Range, RangeInclusive};
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
+use super::pending::{OfGroup, Pending, PendingLists, Turn};
 use super::{Elements, Entry, Text};
 use crate::redis::packed::{Args, pack, packed_len, unpack};
 use crate::rope::{Element, Iter, Rope};
@@ -83,13 +84,12 @@ pub(crate) struct Consumer {
     pub seen_ms: u64,
 }
 
-/// An entry that was delivered to a consumer and is not acknowledged yet.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Pending {
+/// A pending entry that has a consumer, in a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedPending {
     pub group: Text,
     pub consumer: Text,
     pub id: EntryId,
-    /// The time of the entry's last delivery, in milliseconds on the clock that expires keys.
     pub delivered_ms: u64,
     pub deliveries: i64,
 }
@@ -100,27 +100,45 @@ impl Element for Group {
     }
 }
 
-// These sizes include the group and consumer names. The names are shared in memory, but a snapshot repeats them.
 impl Element for Consumer {
+    /// The names are shared in memory, but a snapshot repeats them.
     fn bytes(&self) -> usize {
         self.group.len() + self.name.len()
     }
 }
 
-impl Element for Pending {
-    fn bytes(&self) -> usize {
-        self.group.len() + self.consumer.len()
-    }
-}
-
-/// One part of a stream, as stored in a snapshot. The parts are stored in the order of these variants.
+/// One part of a stream, as stored in a snapshot. The entries come first, then the metadata, the groups, the consumers
+/// and the pending entries.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Row {
     Entry(SavedEntry),
     Past(Metadata),
     Group(Group),
     Consumer(Consumer),
-    Pending(Pending),
+    Pending(SavedPending),
+    // The rest came with log version 9.
+    /// Replaces `Past` if the turn of first deliveries is not 0.
+    PastWithTurn(Metadata, Turn),
+    /// Replaces `Pending` if the entry's turn is not 0.
+    PendingWithTurn(SavedPending, Turn),
+    /// A pending entry that XNACK has released.
+    Released {
+        group: Text,
+        id: EntryId,
+        deliveries: i64,
+        turn: Turn,
+    },
+}
+
+impl Row {
+    fn of_pending(entry: &OfGroup) -> Row {
+        let OfGroup { group, turn, pending: Pending { id, consumer, delivered_ms, deliveries } } = entry.clone();
+        let Some(consumer) = consumer else {
+            return Row::Released { group, id, deliveries, turn };
+        };
+        let saved = SavedPending { group, consumer, id, delivered_ms, deliveries };
+        if turn == Turn::default() { Row::Pending(saved) } else { Row::PendingWithTurn(saved, turn) }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -131,10 +149,7 @@ pub(crate) struct Stream {
     groups: Rope<Group>,
     /// The consumers, sorted by group and name.
     consumers: Rope<Consumer>,
-    /// The pending entries, sorted by group and ID.
-    pending: Rope<Pending>,
-    /// The same pending entries, sorted by group, consumer and ID.
-    pending_by_consumer: Rope<Pending>,
+    pub pending: PendingLists,
 }
 
 /// Replaces the element at `positions.start`. If the range `positions` is empty, inserts `element` there instead.
@@ -143,15 +158,6 @@ fn put<T: Element>(rope: &mut Rope<T>, positions: Range<usize>, element: T) {
         true => rope.insert(positions.start, element),
         false => rope.set(positions.start, element),
     }
-}
-
-/// Removes the entry with this ID from those at `positions`, which are sorted by ID, and shortens that range.
-fn take_pending(rope: &mut Rope<Pending>, positions: &mut Range<usize>, id: EntryId) -> Option<Pending> {
-    let at = rope.partition_point_in(positions, |it| it.id < id);
-    let found = rope.get(at).filter(|it| at < positions.end && it.id == id)?.clone();
-    rope.remove(at);
-    positions.end -= 1;
-    Some(found)
 }
 
 /// Binary-searches a sorted rope. Returns the index range in which `$low <= $key <= $high`.
@@ -163,12 +169,12 @@ macro_rules! places {
 
 impl Stream {
     pub(super) fn row_count(&self) -> usize {
-        self.entries.len() + 1 + self.groups.len() + self.consumers.len() + self.pending.len()
+        self.entries.len() + 1 + self.groups.len() + self.consumers.len() + self.pending.by_id.len()
     }
 
     /// The approximate memory of the groups, with their consumers and pending entries.
     pub(super) fn group_bytes(&self) -> usize {
-        self.groups.memory() + self.consumers.memory() + 2 * self.pending.memory()
+        self.groups.memory() + self.consumers.memory() + 2 * self.pending.by_id.memory()
     }
 
     /// Lists the stream's parts (entries, groups and so on) for a snapshot, skipping the first `start` of them.
@@ -179,10 +185,13 @@ impl Stream {
             skipped..len
         };
         (self.entries.range(rest(self.entries.len())).map(SavedEntry::of).map(Row::Entry))
-            .chain(rest(1).map(|_| Row::Past(self.metadata)))
+            .chain(rest(1).map(|_| match self.pending.turn == Turn::default() {
+                true => Row::Past(self.metadata),
+                false => Row::PastWithTurn(self.metadata, self.pending.turn),
+            }))
             .chain(self.groups.range(rest(self.groups.len())).cloned().map(Row::Group))
             .chain(self.consumers.range(rest(self.consumers.len())).cloned().map(Row::Consumer))
-            .chain(self.pending.range(rest(self.pending.len())).cloned().map(Row::Pending))
+            .chain(self.pending.by_id.range(rest(self.pending.by_id.len())).map(Row::of_pending))
     }
 
     /// Restores the next part of the stream from a snapshot. Returns `None` if it contradicts the earlier parts.
@@ -193,9 +202,22 @@ impl Stream {
             Row::Entry(_) | Row::Past(_) => return None,
             Row::Group(group) => self.set_group(group),
             Row::Consumer(it) => drop(self.touch_consumer(&self.group(&it.group)?.clone(), &it.name, it.seen_ms)),
-            Row::Pending(pending) => {
-                let Consumer { group, name, .. } = self.consumer(&pending.group, &pending.consumer)?.clone();
-                self.set_pending(Pending { group, consumer: name, ..pending });
+            Row::PastWithTurn(past, turn) => {
+                self.pending.turn = turn;
+                self.add_row(Row::Past(past))?;
+            }
+            Row::Pending(saved) => self.add_row(Row::PendingWithTurn(saved, Turn::default()))?,
+            Row::PendingWithTurn(SavedPending { group, consumer, id, delivered_ms, deliveries }, turn) => {
+                let Consumer { group, name, .. } = self.consumer(&group, &consumer)?.clone();
+                self.pending
+                    .edit(&group)
+                    .set_in_turn(Pending { id, consumer: Some(name), delivered_ms, deliveries }, turn);
+            }
+            Row::Released { group, id, deliveries, turn } => {
+                let group = self.group(&group)?.name.clone();
+                self.pending
+                    .edit(&group)
+                    .set_in_turn(Pending { id, consumer: None, delivered_ms: 0, deliveries }, turn);
             }
         }
         Some(())
@@ -214,8 +236,15 @@ impl Stream {
         places!(self.entries, |id| id, *ids.start(), *ids.end())
     }
 
-    pub(crate) fn entry(&self, id: EntryId) -> Option<Entry<'_>> {
-        self.entries.range(self.entries.partition_point(|it| it < id)..usize::MAX).next().filter(|it| it.id == id)
+    /// Deletes an entry as XDEL does, and returns whether there was one.
+    pub(crate) fn delete(&mut self, id: EntryId) -> bool {
+        let at = self.entries.partition_point(|it| it < id);
+        let exists = self.entries.range(at..at + 1).next().is_some_and(|it| it.id == id);
+        if exists {
+            self.entries.remove_range(at..at + 1);
+            self.metadata.max_deleted = self.metadata.max_deleted.max(id);
+        }
+        exists
     }
 
     /// The entries whose IDs are higher than `id`.
@@ -247,9 +276,7 @@ impl Stream {
     pub(crate) fn remove_group(&mut self, name: &[u8]) {
         self.groups.remove_range(self.group_position(name));
         self.consumers.remove_range(places!(self.consumers, |it| &*it.group, name, name));
-        let pending = self.pending_positions(name, EntryId::ALL);
-        self.pending.remove_range(pending.clone());
-        self.pending_by_consumer.remove_range(pending);
+        self.pending.edit(&Text::new(name)).clear();
     }
 
     pub(crate) fn consumers(&self, group: &[u8]) -> Iter<'_, Consumer> {
@@ -276,76 +303,9 @@ impl Stream {
     /// Removes a consumer, and returns how many pending entries it had.
     pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.consumers.remove_range(self.consumer_position(group, name));
-        let ids: Vec<EntryId> = self.consumer_pending(group, name, EntryId::ALL).map(|it| it.id).collect();
-        self.acknowledge_all(group, &ids)
-    }
-
-    fn pending_positions(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
-        places!(self.pending, |it| (&*it.group, it.id), (group, *ids.start()), (group, *ids.end()))
-    }
-
-    fn consumer_pending_positions(&self, group: &[u8], name: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
-        places!(
-            self.pending_by_consumer,
-            |it| (&*it.group, &*it.consumer, it.id),
-            (group, name, *ids.start()),
-            (group, name, *ids.end())
-        )
-    }
-
-    pub(crate) fn pending(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Iter<'_, Pending> {
-        self.pending.range(self.pending_positions(group, ids))
-    }
-
-    /// A consumer's pending entries in a range of IDs.
-    pub(crate) fn consumer_pending(
-        &self,
-        group: &[u8],
-        name: &[u8],
-        ids: RangeInclusive<EntryId>,
-    ) -> Iter<'_, Pending> {
-        self.pending_by_consumer.range(self.consumer_pending_positions(group, name, ids))
-    }
-
-    /// Assigns a pending entry to a consumer, replacing any previous owner in the group.
-    pub(crate) fn set_pending(&mut self, new: Pending) {
-        self.acknowledge(&new.group, new.id);
-        self.pending.insert(self.pending_positions(&new.group, new.id..=new.id).start, new.clone());
-        self.pending_by_consumer
-            .insert(self.consumer_pending_positions(&new.group, &new.consumer, new.id..=new.id).start, new);
-    }
-
-    /// Removes a pending entry, and returns whether there was one.
-    pub(crate) fn acknowledge(&mut self, group: &[u8], id: EntryId) -> bool {
-        let position = self.pending_positions(group, id..=id);
-        let Some(old) = self.pending.range(position.clone()).next() else {
-            return false;
-        };
-        self.pending_by_consumer.remove_range(self.consumer_pending_positions(group, &old.consumer, id..=id));
-        self.pending.remove_range(position);
-        true
-    }
-
-    /// Like [`acknowledge`](Self::acknowledge) for many IDs. It does not compare names for each, because they can have
-    /// megabytes. Returns the number of removed entries.
-    pub(crate) fn acknowledge_all(&mut self, group: &[u8], ids: &[EntryId]) -> usize {
-        let mut of_group = self.pending_positions(group, EntryId::ALL);
-        let mut rest = of_group.clone();
-        let mut removed: Vec<_> = ids.iter().filter_map(|id| take_pending(&mut self.pending, &mut rest, *id)).collect();
-        removed.sort_unstable_by(|a, b| a.consumer.identity().cmp(&b.consumer.identity()));
-        for owned in removed.chunk_by(|a, b| a.consumer.identity() == b.consumer.identity()) {
-            let mut rest = self.positions_of_consumer(&of_group, &owned[0].consumer);
-            owned.iter().for_each(|it| drop(take_pending(&mut self.pending_by_consumer, &mut rest, it.id)));
-            of_group.end -= owned.len();
-        }
-        removed.len()
-    }
-
-    /// The positions of a consumer's entries in `pending_by_consumer`. A group has the same positions in both ropes.
-    fn positions_of_consumer(&self, of_group: &Range<usize>, name: &[u8]) -> Range<usize> {
-        let all = &self.pending_by_consumer;
-        all.partition_point_in(of_group, |it| *it.consumer < *name)
-            ..all.partition_point_in(of_group, |it| *it.consumer <= *name)
+        let mut pending = self.pending.edit(&Text::new(group));
+        let ids = Vec::from_iter(pending.view().of_consumer(name, EntryId::ALL).map(|it| it.id));
+        pending.remove_all(&ids, |_| {})
     }
 
     /// A group's consumers, each with its pending entries.
@@ -353,14 +313,20 @@ impl Stream {
         &self,
         group: &[u8],
     ) -> impl ExactSizeIterator<Item = (&Consumer, Iter<'_, Pending>)> {
-        let of_group = self.pending_positions(group, EntryId::ALL);
-        self.consumers(group)
-            .map(move |it| (it, self.pending_by_consumer.range(self.positions_of_consumer(&of_group, &it.name))))
+        let pending = self.pending.of(group);
+        self.consumers(group).map(move |it| (it, pending.of_consumer(&it.name, EntryId::ALL)))
     }
 
-    /// The average length of the two names in a pending entry.
-    pub(crate) fn average_name_bytes(&self) -> usize {
-        self.pending.bytes() / self.pending.len().max(1)
+    /// A group's pending entries in the order in which `XREADGROUP … CLAIM` takes them. Those outside the stream's first and
+    /// last entry are left out, so that trimmed entries cost nothing. Other deleted ones are included.
+    pub(crate) fn longest_idle<'a>(&'a self, group: &[u8]) -> impl Iterator<Item = &'a Pending> + use<'a> {
+        let last_id = self.entries.iter().next_back().map_or(EntryId::MIN, |entry| entry.id);
+        self.pending.of(group).longest_idle(self.first_id()..=last_id)
+    }
+
+    /// The ID up to which all groups have read.
+    pub(crate) fn last_read_by_all(&self) -> EntryId {
+        self.groups().map(|group| group.last_id).min().unwrap_or(EntryId::MAX)
     }
 
     /// Whether XDEL may have left a gap in the stream at or after `id`.

@@ -16,15 +16,16 @@ const SEPARATOR: &str = "; ";
 const FIELDS: usize = 4;
 
 /// The format of a backup that has a label. Format 1 has none. Format 3 adds function libraries and the TTLs of hash
-/// fields to format 2.
+/// fields to format 2. Format 4 adds the pending entries that `XNACK` has released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Second,
     Third,
+    Fourth,
 }
 
 impl Format {
-    /// The earliest format that can hold all of `keyspace`.
+    /// The earliest format that can hold all of `keyspace`, except for released entries: only a scan finds those.
     pub(super) fn of(keyspace: &Keyspace) -> Format {
         if keyspace.has_libraries() || keyspace.has_field_ttls() { Format::Third } else { Format::Second }
     }
@@ -34,13 +35,16 @@ impl Format {
         match self {
             Format::Second => "leasekv backup, format 2; ",
             Format::Third => "leasekv backup, format 3; ",
+            Format::Fourth => "leasekv backup, format 4; ",
         }
     }
 }
 
 /// Returns the label in the text of a backup's first request; `None` if the format has none, or is unknown.
 pub(crate) fn find(heading: &[u8]) -> Option<&[u8]> {
-    [Format::Second, Format::Third].iter().find_map(|format| heading.strip_prefix(format.beginning().as_bytes()))
+    [Format::Second, Format::Third, Format::Fourth]
+        .iter()
+        .find_map(|format| heading.strip_prefix(format.beginning().as_bytes()))
 }
 
 /// Where the keys of a backup come from.
@@ -129,6 +133,6 @@ mod tests {
         ];
         assert_eq!(fields(label.as_bytes()), expected);
         let is_known = |format| find(format!("leasekv backup, format {format}; label").as_bytes()) == Some(b"label");
-        assert_eq!([1, 2, 3, 4].map(is_known), [false, true, true, false]);
+        assert_eq!([1, 2, 3, 4, 5].map(is_known), [false, true, true, true, false]);
     }
 }

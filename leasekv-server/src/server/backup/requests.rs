@@ -12,9 +12,9 @@
 //! 3. The rest of the value, split into requests of limited size.
 //! 4. The TTLs of the hash fields and of the key. They come last so that nothing expires while the value is incomplete.
 //!
-//! A dump has one of three formats. Format 1 has only keys. Format 2 adds scripts, the setting for keyspace
+//! A dump has one of four formats. Format 1 has only keys. Format 2 adds scripts, the setting for keyspace
 //! notifications, and a *label* that says when and from where the dump was made. Format 3 adds function libraries and
-//! the TTLs of hash fields.
+//! the TTLs of hash fields. Format 4 adds the pending entries that `XNACK` has released.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::label::Format;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::events::SETTING_NAME;
-use crate::redis::types::rows::{Words, field_deadline, restore_command, restore_stream_requests};
+use crate::redis::types::rows::{Words, field_deadline, release_order, restore_command, restore_stream_requests};
 use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate number of bytes of the keyspace that a dump encodes at a time, before converting them to requests.
@@ -67,16 +67,18 @@ impl Export {
         is_allowed.then_some(export)
     }
 
-    /// Adds a label. The export then has format 2 or 3, and includes scripts, libraries and the setting for
+    /// Adds a label. The export then has format 2 or later, and includes scripts, libraries and the setting for
     /// notifications.
     pub(crate) fn with_label(mut self, label: String) -> Export {
         self.label = Some(label);
         self
     }
 
-    /// The text of the backup's first request: its format and its label. `None` for format 1.
+    /// The text of the backup's first request: its format and its label. `None` for format 1. It visits all keys.
     pub(crate) fn heading(&self) -> Option<String> {
-        self.label.as_ref().map(|label| format!("{}{label}", self.format.beginning()))
+        let label = self.label.as_ref()?;
+        let format = self.format;
+        Some(format!("{}{label}", format.beginning()))
     }
 
     /// Writes the dump to `to`. Large values are split to respect the request size limit: a string, for example,
@@ -245,7 +247,8 @@ fn write_field_ttls(
 /// A pending entry is recreated with `XCLAIM`, which ignores an ID that is not in the stream. But an entry can still be
 /// pending after it was deleted. So for each pending ID, a placeholder entry is added and then claimed. The
 /// placeholders are removed afterwards. This works only before the real entries are added, because `XADD` needs
-/// increasing IDs.
+/// increasing IDs. Released entries are recreated with `XNACK`, after their group's placeholders and in the order of their
+/// release.
 ///
 /// `chunk` begins with the stream's first item, and `next` is the position of the following chunk.
 fn write_pending_entries(
@@ -258,12 +261,17 @@ fn write_pending_entries(
     let clear = |to: &mut _| {
         request(&[b"XTRIM", key, b"MAXLEN", b"0"], to).and_then(|()| request(&[b"XSETID", key, b"0-0"], to))
     };
-    // Returns the `XCLAIM` request for a row that is a pending entry, and `None` for any other row.
+    // Returns the `XCLAIM` or `XNACK` request for a row that is a pending entry, and `None` for any other row.
     let claim = |row: &[u8]| -> io::Result<Option<Words>> {
         let requests = restore_stream_requests(key, row, false, |ms| frozen.to_unix_ms(ms));
-        Ok(requests.map_err(io::Error::other)?.pop().filter(|words| words[0] == b"XCLAIM"))
+        Ok(requests.map_err(io::Error::other)?.pop().filter(|words| matches!(&*words[0], b"XCLAIM" | b"XNACK")))
     };
-    let mut groups = BTreeSet::new();
+    let send = |words: Words, to: &mut _| request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to);
+    let release = |rows: &mut Vec<Vec<u8>>, to: &mut _| {
+        rows.sort_by_cached_key(|row| release_order(row));
+        rows.drain(..).try_for_each(|row| claim(&row)?.map_or(Ok(()), |words| send(words, to)))
+    };
+    let (mut groups, mut released) = (BTreeSet::new(), Vec::new());
     for_each_item((database, key), (chunk, next), frozen, |rows| {
         // Pending entries are a stream's last rows, in the order of their groups. So if an item's last row is not a
         // pending entry, the item has no pending entries.
@@ -272,16 +280,22 @@ fn write_pending_entries(
         }
         for row in rows {
             let Some(words) = claim(row)? else { continue };
-            let (group, id) = (&words[2], &words[5]);
+            let is_released = words[0] == b"XNACK";
+            let (group, id) = (&words[2], &words[if is_released { 6 } else { 5 }]);
             if groups.insert(group.clone()) {
+                release(&mut released, to)?;
                 request(&[b"XGROUP", b"CREATE", key, group, b"0", b"MKSTREAM"], to)?;
                 clear(to)?;
             }
             request(&[b"XADD", key, id, b"x", b"y"], to)?;
-            request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to)?;
+            match is_released {
+                true => released.push(row.to_vec()),
+                false => send(words, to)?,
+            }
         }
         Ok(())
     })?;
+    release(&mut released, to)?;
     if !groups.is_empty() {
         clear(to)?;
     }
@@ -331,7 +345,7 @@ fn write_stream(
         for words in requests.map_err(io::Error::other)? {
             let mut words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             match words[..] {
-                [b"XCLAIM", ..] => continue,
+                [b"XCLAIM" | b"XNACK", ..] => continue,
                 [b"XGROUP", b"CREATE", _, group, ..] if created_groups.contains(group) => words[1] = b"SETID",
                 _ => {}
             }

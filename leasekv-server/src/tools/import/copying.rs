@@ -248,7 +248,12 @@ fn copy_pending(name: &[u8], group: &[u8], all: &[Pending], database: usize, wri
     for pending in all {
         let (id, count) = (pending.id.text(), pending.deliveries.to_string());
         writer.write(database, name, &[b"XADD", name, &id, b"", b""])?;
-        let claim: [&[u8]; 6] = [b"XCLAIM", name, group, &pending.consumer, b"0", &id];
+        let Some(consumer) = &pending.consumer else {
+            let release: [&[u8]; 7] = [b"XNACK", name, group, b"FAIL", b"IDS", b"1", &id];
+            writer.write(database, name, &[&release[..], &[b"RETRYCOUNT", count.as_bytes(), b"FORCE"]].concat())?;
+            continue;
+        };
+        let claim: [&[u8]; 6] = [b"XCLAIM", name, group, consumer, b"0", &id];
         let options: [&[u8]; 5] = [b"FORCE", b"JUSTID", b"RETRYCOUNT", count.as_bytes(), b"TIME"];
         writer.write_with_time(database, name, &[&claim[..], &options].concat(), pending.delivered_ms)?;
     }

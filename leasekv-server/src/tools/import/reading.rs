@@ -188,7 +188,7 @@ impl Part {
             Part::Words(words) => words.iter().map(size).sum(),
             Part::Fields(all) => all.iter().map(|it| size(&it.name) + size(&it.value)).sum(),
             Part::Groups(all) => all.iter().map(|it| size(&it.name)).sum(),
-            Part::Pending(all) => all.iter().map(|it| size(&it.consumer)).sum(),
+            Part::Pending(all) => all.iter().map(|it| it.consumer.as_ref().map_or(size_of::<Bytes>(), size)).sum(),
             Part::Entries(all) => all.iter().flat_map(|it| &it.1).map(size).sum(),
             Part::Length(_) | Part::Counters(_) => size_of::<Part>(),
         }
@@ -210,7 +210,8 @@ pub(super) struct Group {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pending {
     pub id: Id,
-    pub consumer: Bytes,
+    /// `None` if `XNACK` has released the entry.
+    pub consumer: Option<Bytes>,
     /// When the entry was last delivered, on the import's clock.
     pub delivered_ms: i64,
     pub deliveries: i64,
@@ -380,17 +381,13 @@ fn group(info: &Value) -> Option<Group> {
 fn pending(row: Value, now_ms: i64) -> Result<Pending, Failure> {
     let [id, consumer, idle_ms, deliveries] = array(row)?;
     let (consumer, idle_ms) = (text(consumer)?, or_failure(idle_ms.integer(), &idle_ms)?);
-    if consumer.is_empty() && idle_ms < 0 {
-        return Err(Failure::unsupported(
-            "it has pending entries that XNACK has released, and that belong to no consumer",
-        ));
-    }
+    let is_released = consumer.is_empty() && idle_ms < 0;
     Ok(Pending {
         id: or_failure(Id::parse(&id), &id)?,
-        consumer,
+        consumer: (!is_released).then_some(consumer),
         // For an entry that was claimed with `TIME 0`, Redis counts the idle time from 1970. A clock difference could
         // then make the result negative.
-        delivered_ms: now_ms.saturating_sub(idle_ms.max(0)).max(0),
+        delivered_ms: if is_released { 0 } else { now_ms.saturating_sub(idle_ms.max(0)).max(0) },
         deliveries: or_failure(deliveries.integer(), &deliveries)?,
     })
 }

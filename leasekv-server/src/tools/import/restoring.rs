@@ -339,7 +339,7 @@ fn read(
             [b"APPEND" | b"PEXPIREAT", key, _]
             | [b"RPUSH" | b"SADD" | b"XSETID", key, _, ..]
             | [b"HSET" | b"ZADD" | b"XTRIM", key, _, _, ..]
-            | [b"XADD" | b"XCLAIM", key, _, _, _, ..]
+            | [b"XADD" | b"XCLAIM" | b"XNACK", key, _, _, _, ..]
             | [b"XGROUP", b"CREATE" | b"SETID" | b"CREATECONSUMER", key, _, _, ..] => key,
             [b"HPEXPIREAT", key, _, b"FIELDS", count, ref names @ ..] if number(count) == Some(names.len()) => key,
             _ if extras::is_extra(&words) => b"",

@@ -30,8 +30,17 @@ pub struct BlockingRequest {
     pub keys: Vec<KeyId>,
     /// The consumer group if the command is XREADGROUP; otherwise empty.
     pub group: Vec<u8>,
+    pub(crate) claim: Option<IdleClaim>,
     /// The encoded request, to be retried when one of `keys` changes.
     pub request: Vec<u8>,
+}
+
+/// What an `XREADGROUP … CLAIM` waits for, besides new entries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IdleClaim {
+    pub(crate) min_idle_ms: u64,
+    /// The most entries that it takes from a stream.
+    pub(crate) count: usize,
 }
 
 /// The keys that a blocking command pops from. For `BLMOVE a b`, this is only `a`.
@@ -49,11 +58,11 @@ pub(crate) fn may_add_entries(spec: &Spec) -> bool {
     matches!(spec.op, Op::Xadd | Op::Rename | Op::Renamenx | Op::Copy | Op::Move | Op::Once)
 }
 
-/// Whether a write may end the wait of a blocked pop. What consumers of streams send does not.
+/// Whether a write may end the wait of a blocked pop. Of what consumers of streams send, only `XNACK` does.
 pub(super) fn may_end_waits(spec: &Spec) -> bool {
     // Of the writes to streams, only `XGROUP` has subcommands.
     spec.properties.group != Group::Stream
-        || matches!(spec.op, Op::Xadd | Op::Container)
+        || matches!(spec.op, Op::Xadd | Op::Xnack | Op::Container)
         || spec.properties.is_subcommand
 }
 
@@ -84,7 +93,7 @@ impl Keyspace {
         let items = self.replicated.databases.get(database);
         let check = |reply: &mut Reply| {
             let (Handler::Write(run), Group::List | Group::SortedSet) = (spec.handler, spec.properties.group) else {
-                XreadArgs::parse(args)?.start_ids(items)?;
+                XreadArgs::parse_in(args, self.clock().log_version())?.start_ids(items)?;
                 reply.null_array();
                 return Ok(());
             };
@@ -107,7 +116,7 @@ impl Keyspace {
         let (database, args) = split_prefix(prefixed);
         let (spec, args) = spec.inner(args);
         let is_relevant = match spec.properties.group {
-            Group::List | Group::SortedSet | Group::Stream => spec.properties.may_add,
+            Group::List | Group::SortedSet | Group::Stream => spec.properties.may_add || spec.op == Op::Xnack,
             group => group == Group::Generic,
         };
         let hash = |key| self.replicated.databases.get(0).hash(key);
@@ -138,10 +147,11 @@ impl Keyspace {
     pub(crate) fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
-        let (mut ids, mut group) = (Vec::new(), Vec::new());
+        let (mut ids, mut group, mut claim) = (Vec::new(), Vec::new(), None);
         let timeout = match spec.properties.group {
             Group::Stream => {
-                let reading = XreadArgs::parse(args).ok()?;
+                let reading = XreadArgs::parse_in(args, self.clock().log_version()).ok()?;
+                claim = reading.min_idle_ms.map(|min_idle_ms| IdleClaim { min_idle_ms, count: reading.count });
                 if spec.kind == Kind::Read {
                     ids = reading.ids_for_retry(items).ok()?;
                 }
@@ -158,7 +168,7 @@ impl Keyspace {
         // All databases hash keys with the same seed, so use database 0, which always exists. For a database that does
         // not exist yet, `get` returns an empty placeholder whose hashes would not match the later ones.
         let keys = sources(spec, args).map(|key| (database, self.replicated.databases.get(0).hash(key))).collect();
-        Some(BlockingRequest { timeout, keys, group, request })
+        Some(BlockingRequest { timeout, keys, group, claim, request })
     }
 
     #[cfg(test)]
@@ -238,6 +248,22 @@ impl Keyspace {
         })
     }
 
+    /// For an `XREADGROUP … CLAIM`, the times from which it can claim the pending entries of its stream `key`, up to
+    /// `until_ms`. They are on the clock that expires keys, and in the order in which the entries are claimed.
+    pub(crate) fn claim_times(
+        &self,
+        prefixed: &[&[u8]],
+        key: KeyId,
+        until_ms: u64,
+    ) -> impl Iterator<Item = u64> + use<'_> {
+        let (databases, (database, args)) = (&self.replicated.databases, split_prefix(prefixed));
+        let claimable = XreadArgs::parse(args).ok().and_then(|reading| {
+            let name = reading.keys.iter().find(|name| (database, databases.get(0).hash(name)) == key)?;
+            Some(reading.claimable(databases.get(database).stream(name).ok()??, self.clock(), until_ms))
+        });
+        claimable.into_iter().flatten().map(|(due_ms, ..)| due_ms)
+    }
+
     /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
     /// `FLUSHDB`.
     pub(crate) fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
@@ -295,6 +321,7 @@ mod tests {
             ("#3 copy other k", true, true, true),
             ("move k 3", true, true, true),
             ("#3 xack k g 1", false, false, false),
+            ("#3 xnack k g fail ids 1 1", true, false, true),
             ("#3 xgroup destroy other g", false, false, true),
         ] {
             let (spec, args) = parsed(line);

@@ -14,8 +14,12 @@ const MAX_MEASURED: usize = 100 * MAX_BLOCK_LEN;
 /// Returns the last position at which a block begins, up to `position`, if all blocks have [`MAX_BLOCK_LEN`] entries.
 /// They are counted from the first entry that was ever added. This is what `~` means in the log, so it must not change.
 pub(super) fn round_by_count(stream: &Stream, position: usize) -> usize {
-    let removed = (stream.metadata.added as usize).saturating_sub(stream.entries.len());
-    position.saturating_sub((removed + position) % MAX_BLOCK_LEN)
+    position.saturating_sub((removed_len(stream) + position) % MAX_BLOCK_LEN)
+}
+
+/// The number of entries that were ever removed.
+pub(super) fn removed_len(stream: &Stream) -> usize {
+    (stream.metadata.added as usize).saturating_sub(stream.entries.len())
 }
 
 /// Like [`round_by_count`], but a block also ends at [`MAX_BLOCK_BYTES`]. There must be an entry at `position`.
@@ -39,8 +43,9 @@ pub(super) fn round_by_size(stream: &Stream, position: usize) -> usize {
     start
 }
 
-/// The number of entries in a block that begins with `entries`; `None` if it has room for all of them.
-fn block_len<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Option<usize> {
+/// The number of entries in a block that begins with `entries`; `None` if it has room for all of them. `LIMIT` with `DELREF`
+/// or `ACKED` means this in the log, so it must not change.
+pub(super) fn block_len<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Option<usize> {
     let mut entries = entries.peekable();
     let first = *entries.peek()?;
     let first_words = first.fields_and_values();

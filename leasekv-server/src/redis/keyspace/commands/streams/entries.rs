@@ -1,7 +1,9 @@
-//! The commands that add, list and remove the entries of a stream.
+//! The commands that add, list and trim the entries of a stream.
 
 use super::blocks::{self, MAX_BLOCK_LEN};
-use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
+use super::references::{References, Trim};
+use super::{NO_KEY, bound, id, id_part, write_all, write_entry, write_id};
+use crate::redis::LogVersion;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::Order;
@@ -31,11 +33,12 @@ struct Options {
     is_approximate: bool,
     limit: Option<usize>,
     needs_stream: bool,
+    references: Option<References>,
 }
 
 impl Options {
     /// Parses the options at the start of `rest`, and advances `rest` past them.
-    fn parse(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
+    fn parse(rest: &mut &[&[u8]], is_xadd: bool, version: LogVersion) -> Result<Options, Error> {
         let unsigned = |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
         let mut options = Options::default();
         loop {
@@ -62,6 +65,13 @@ impl Options {
                 [word, after @ ..] if is_xadd && is(word, "nomkstream") => {
                     (options.needs_stream, *rest) = (true, after)
                 }
+                [word, after @ ..]
+                    if version.has_options_of_8()
+                        && options.references.is_none()
+                        && let Some(references) = References::parse(word) =>
+                {
+                    (options.references, *rest) = (Some(references), after);
+                }
                 _ => return Ok(options),
             }
         }
@@ -79,23 +89,35 @@ impl Options {
         )
     }
 
-    /// The most entries to remove from `stream`, once it has `len` entries.
+    /// The number of entries that `stream` has too many, once it has `len` entries.
     fn excess(&self, stream: &Stream, len: usize) -> usize {
-        let count = match self.strategy {
+        match self.strategy {
             None => 0,
             Some(TrimStrategy::MaxLen(kept)) => len.saturating_sub(kept),
             Some(TrimStrategy::MinId(id)) => stream.positions(id..=id).start,
-        };
-        match self.is_approximate {
-            true => count.min(self.limit.map_or(100 * MAX_BLOCK_LEN, zero_as_unlimited)),
-            false => count,
         }
+    }
+
+    fn limit(&self) -> usize {
+        match self.is_approximate {
+            true => self.limit.map_or(100 * MAX_BLOCK_LEN, zero_as_unlimited),
+            false => usize::MAX,
+        }
+    }
+
+    fn references(&self) -> References {
+        self.references.unwrap_or_default()
     }
 
     /// Trims the oldest entries from the stream. Returns how many were removed.
     fn trim(&self, stream: &mut Stream) -> usize {
         let len = stream.entries.len();
-        let mut count = self.excess(stream, len);
+        let (excess, limit, references) = (self.excess(stream, len), self.limit(), self.references());
+        if excess > 0 && references != References::Keep {
+            let end = if matches!(self.strategy, Some(TrimStrategy::MinId(_))) { excess } else { len };
+            return Trim { references, excess, end, limit }.run(stream);
+        }
+        let mut count = excess.min(limit);
         if self.is_approximate && count < len {
             count = blocks::round_by_count(stream, count);
         }
@@ -118,10 +140,12 @@ impl<'a> ExactTrim<'a> {
         let (database, args) = split_prefix(prefixed);
         let mut behind = args.get(2..).filter(|_| is_xadd || spec.op == Op::Xtrim)?;
         let before = &prefixed[..prefixed.len() - behind.len()];
-        let options = Options::parse(&mut behind, is_xadd).ok().filter(|it| it.is_approximate)?;
+        let options = Options::parse(&mut behind, is_xadd, databases.clock().log_version()).ok();
+        let options = options.filter(|it| it.is_approximate && it.references() == References::Keep)?;
         let stream = databases.get(database).stream(args[1]).ok()??;
         let len = stream.entries.len() + usize::from(is_xadd);
-        let count = Some(options.excess(stream, len)).filter(|count| *count < stream.entries.len())?;
+        let count =
+            Some(options.excess(stream, len).min(options.limit())).filter(|count| *count < stream.entries.len())?;
         Some(ExactTrim { before, kept: (len - blocks::round_by_size(stream, count)).to_string(), behind })
     }
 
@@ -132,7 +156,7 @@ impl<'a> ExactTrim<'a> {
 
 pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let mut rest = &args[2..];
-    let options = Options::parse(&mut rest, true)?;
+    let options = Options::parse(&mut rest, true, items.clock.log_version())?;
     let (ms, sequence) = match rest.split_off_first().copied() {
         None | Some(b"*") => (None, None),
         Some([ms @ .., b'-', b'*']) => (Some(id_part(ms)?), None),
@@ -171,27 +195,12 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Comm
 
 pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let mut rest = &args[2..];
-    let options = Options::parse(&mut rest, false)?;
+    let options = Options::parse(&mut rest, false, items.clock.log_version())?;
     if !rest.is_empty() {
         return Err(Error::SYNTAX);
     }
     options.check(false)?;
     reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream)))?);
-    Ok(())
-}
-
-pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-    let ids = items.stream(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
-    reply.count(items.edit(args[1], "xdel", |stream: &mut Stream| {
-        let before = stream.entries.len();
-        for id in ids {
-            if let Some(at) = stream.positions(id..=id).next() {
-                stream.entries.remove_range(at..at + 1);
-                stream.metadata.max_deleted = stream.metadata.max_deleted.max(id);
-            }
-        }
-        Ok(before - stream.entries.len())
-    })?);
     Ok(())
 }
 

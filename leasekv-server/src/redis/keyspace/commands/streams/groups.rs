@@ -1,7 +1,8 @@
 //! The commands that change consumer groups and their pending entries.
 
+use super::reading::PENDING_MEMORY_BYTES;
 use super::{
-    bound, check_long_names, edit_consumer, edit_groups, find_group, id, ids, named_group, write_all, write_entry,
+    bound, edit_consumer, edit_groups, find_group, id, ids, long_names_check, named_group, write_all, write_entry,
     write_id,
 };
 use crate::redis::errors::Error;
@@ -10,7 +11,8 @@ use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
-use crate::redis::types::stream::{EntryId, Group, Pending};
+use crate::redis::types::pending::Pending;
+use crate::redis::types::stream::{EntryId, Group};
 use crate::redis::types::{Stream, Text};
 
 /// XAUTOCLAIM examines at most `COUNT` times this many pending entries.
@@ -46,7 +48,7 @@ fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> C
     if !makes_stream {
         existing(items, args)?;
     }
-    let is_new = items.get(args[2]).is_none();
+    let (is_new, has_turns) = (items.get(args[2]).is_none(), items.clock.log_version().has_options_of_8());
     let event = if creates { "xgroup-create" } else { "xgroup-setid" };
     items.edit(args[2], event, |stream: &mut Stream| {
         if !creates {
@@ -59,6 +61,10 @@ fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> C
         };
         require(!creates || stream.group(args[3]).is_none(), "BUSYGROUP Consumer Group name already exists")?;
         stream.set_group(Group { name: Text::new(args[3]), last_id, read: (read >= 0).then_some(read) });
+        // The group's next deliveries may have lower IDs than its last ones.
+        if !creates && has_turns && stream.pending.of(args[3]).len() > 0 {
+            stream.pending.take_turn();
+        }
         Ok(is_new.into())
     })?;
     if !is_new {
@@ -102,8 +108,54 @@ pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
 
 pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     edit_groups(items, args[1], |stream| {
-        let ids = stream.group(args[2]).map_or(Ok(Vec::new()), |_| ids(&args[3..]))?;
-        reply.count(stream.acknowledge_all(args[2], &ids));
+        reply.count(match stream.group(args[2]).map(|group| group.name.clone()) {
+            Some(group) => stream.pending.edit(&group).remove_all(&ids(&args[3..])?, |_| {}),
+            None => 0,
+        });
+        Ok(())
+    })
+}
+
+/// Releases pending entries from their consumers, so that any other can claim them at once.
+pub(crate) fn xnack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
+    let group = find_group(items, args[1], args[2], "")?.1.name.clone();
+    let counted: fn(i64) -> i64 = match &*args[3].to_ascii_lowercase() {
+        b"silent" => |deliveries| (deliveries - 1).max(0),
+        b"fail" => |deliveries| deliveries,
+        b"fatal" => |_| i64::MAX,
+        _ => return Err(Error::constant("ERR mode must be SILENT, FAIL, or FATAL")),
+    };
+    let (mut words, mut retry_count, mut is_forced, mut rest) = (&args[..0], None, false, &args[4..]);
+    while let Some(option) = rest.split_off_first() {
+        match (&*option.to_ascii_lowercase(), rest.len()) {
+            (b"force", _) => is_forced = true,
+            (b"ids", 1..) => {
+                let count = at_least(1, next_value(&mut rest)?, "ERR numids must be a positive integer")?;
+                words = rest.split_off(..count).ok_or(Error::constant("ERR number of IDs doesn't match numids"))?;
+            }
+            (b"retrycount", 1..) => {
+                retry_count = Some(integer(next_value(&mut rest)?)?);
+                require(retry_count >= Some(0), "ERR Invalid RETRYCOUNT value, must be >= 0")?;
+            }
+            _ => return Err(Error::from_template("ERR Unrecognized XNACK option '%'", &[option])),
+        }
+    }
+    require(!words.is_empty(), "ERR syntax error, expected IDS keyword")?;
+    let ids = ids(words)?;
+    reply.check_room(if is_forced { ids.len() * PENDING_MEMORY_BYTES } else { 0 })?;
+    edit_groups(items, args[1], |stream| {
+        let (mut pending, mut counts, mut released) = (stream.pending.edit(&group), Vec::new(), 0);
+        // Replacing them one by one would compare the names of their consumers for each.
+        pending.remove_all(&ids, |old| counts.push(old.map(|it| it.deliveries)));
+        for (id, count) in ids.into_iter().zip(counts) {
+            let count = count.or_else(|| pending.view().get(id).map(|repeated| repeated.deliveries));
+            if let Some(count) = count.or_else(|| (is_forced && stream.entries.get(id).is_some()).then_some(0)) {
+                let deliveries = retry_count.unwrap_or(counted(count));
+                pending.set(Pending { id, consumer: None, delivered_ms: 0, deliveries }, true);
+                released += 1;
+            }
+        }
+        reply.count(released);
         Ok(())
     })
 }
@@ -123,6 +175,7 @@ struct Claim<'a> {
     wants_only_ids: bool,
     /// Whether the consumer counts as seen even if it claims nothing.
     is_poll: bool,
+    has_turns: bool,
     claimed: Vec<EntryId>,
     /// The IDs of pending entries that are no longer in the stream.
     deleted: Vec<EntryId>,
@@ -142,6 +195,7 @@ impl<'a> Claim<'a> {
             is_forced: false,
             wants_only_ids: false,
             is_poll: items.clock.log_version().has_polling_consumers(),
+            has_turns: items.clock.log_version().has_options_of_8(),
             claimed: Vec::new(),
             deleted: Vec::new(),
         })
@@ -155,24 +209,26 @@ impl<'a> Claim<'a> {
 
     fn try_entry(&mut self, stream: &mut Stream, id: EntryId) {
         let group = self.group.name.clone();
-        if stream.entry(id).is_none() {
-            return self.deleted.extend(stream.acknowledge(&group, id).then_some(id));
+        if stream.entries.get(id).is_none() {
+            stream.pending.edit(&group).remove_all(&[id], |old| self.deleted.extend(old.map(|_| id)));
+            return;
         }
-        let before = match stream.pending(&group, id..=id).next() {
-            Some(old) if self.now_ms.saturating_sub(old.delivered_ms) >= self.min_idle_ms => old.deliveries,
+        let before = match stream.pending.of(&group).get(id) {
+            Some(old) if old.idle_ms(self.now_ms).is_none_or(|ms| ms >= self.min_idle_ms) => old.deliveries,
             None if self.is_forced => 1,
             _ => return,
         };
         self.claimed.push(id);
-        let consumer = stream.touch_consumer(&self.group, self.consumer, self.now_ms);
+        let consumer = Some(stream.touch_consumer(&self.group, self.consumer, self.now_ms));
         let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.wants_only_ids).into()));
-        stream.set_pending(Pending { group, consumer, id, delivered_ms: self.delivered_ms, deliveries });
+        let claimed = Pending { id, consumer, delivered_ms: self.delivered_ms, deliveries };
+        stream.pending.edit(&group).set(claimed, self.has_turns);
     }
 
     fn write(&self, stream: &Stream, reply: &mut Reply) -> CommandResult {
         write_all(self.claimed.iter(), reply, |&id, reply| match self.wants_only_ids {
             true => write_id(id, reply),
-            false => write_entry(stream.entry(id).expect("a claim removes no entry"), reply),
+            false => write_entry(stream.entries.get(id).expect("a claim removes no entry"), reply),
         })
     }
 }
@@ -209,8 +265,9 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Co
     edit_consumer(items, [args[1], args[2], args[3]], |stream| {
         stream.set_group(claim.group.clone());
         claim.begin(stream);
+        let check_time = long_names_check(stream, args[2], args[3]);
         for id in ids {
-            check_long_names(stream, args[2], args[3], reply)?;
+            check_time(reply)?;
             claim.try_entry(stream, id);
         }
         claim.write(stream, reply)
@@ -234,13 +291,15 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     let mut examined = 0;
     edit_consumer(items, [args[1], args[2], args[3]], |stream| {
         claim.begin(stream);
-        let first_from = |stream: &Stream, id| stream.pending(args[2], id..=EntryId::MAX).next().map(|it| it.id);
+        let first_from =
+            |stream: &Stream, id| stream.pending.of(args[2]).range(id..=EntryId::MAX).next().map(|it| it.id);
+        let check_time = long_names_check(stream, args[2], args[3]);
         let mut next = first_from(stream, start);
         while let Some(id) = next
             && examined < count * EXAMINED_PER_CLAIM
             && claim.claimed.len() + claim.deleted.len() < count
         {
-            check_long_names(stream, args[2], args[3], reply)?;
+            check_time(reply)?;
             examined += 1;
             claim.try_entry(stream, id);
             next = id.plus(1).and_then(|id| first_from(stream, id));

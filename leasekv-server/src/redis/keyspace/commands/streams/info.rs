@@ -8,7 +8,8 @@ use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
-use crate::redis::types::stream::{EntryId, Group, Pending};
+use crate::redis::types::pending::Pending;
+use crate::redis::types::stream::{EntryId, Group};
 
 /// Writes a map key. The caller writes the value next.
 fn field<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Reply<'b> {
@@ -33,13 +34,15 @@ pub(crate) fn xpending(items: &Items, args: &[&[u8]], moment: Moment, reply: &mu
     let count = integer(count)?.max(0) as usize;
     let ids = bound(start, false)?..=bound(end, true)?;
     let (stream, _) = find_group(items, args[1], args[2], "")?;
-    let all = match consumer.first() {
-        Some(name) => stream.consumer_pending(args[2], name, ids),
-        None => stream.pending(args[2], ids),
+    let pending = stream.pending.of(args[2]);
+    let all: &mut dyn Iterator<Item = &Pending> = match consumer.first() {
+        Some(name) => &mut pending.of_consumer(name, ids),
+        None => &mut pending.range(ids),
     };
-    let idle = all.inspect(|_| items.note_visit(b"")).filter(|it| idle_ms(moment, it.delivered_ms) >= min_idle_ms);
+    let idle_ms = |it: &Pending| it.idle_ms(moment.now_ms).map(u64::cast_signed);
+    let idle = all.inspect(|_| items.note_visit(b"")).filter(|it| idle_ms(it).is_none_or(|ms| ms >= min_idle_ms));
     write_all(idle.take(count).collect::<Vec<_>>().into_iter(), reply, |it, reply| {
-        write_pending(it, true, idle_ms(moment, it.delivered_ms), reply)
+        write_pending(it, true, idle_ms(it).unwrap_or(-1), reply)
     })
 }
 
@@ -47,7 +50,7 @@ fn write_pending(pending: &Pending, with_consumer: bool, ms: i64, reply: &mut Re
     reply.array(3 + usize::from(with_consumer));
     write_id(pending.id, reply);
     if with_consumer {
-        reply.bulk(&pending.consumer);
+        reply.bulk(pending.consumer.as_deref().unwrap_or_default());
     }
     reply.integer(ms);
     reply.integer(pending.deliveries);
@@ -55,10 +58,10 @@ fn write_pending(pending: &Pending, with_consumer: bool, ms: i64, reply: &mut Re
 
 fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (stream, group) = find_group(items, args[1], args[2], "")?;
-    let all = stream.pending(&group.name, EntryId::ALL);
+    let all = stream.pending.of(&group.name);
     reply.array(4);
     reply.count(all.len());
-    for outermost in [all.clone().next(), all.clone().next_back()] {
+    for outermost in [all.range(EntryId::ALL).next(), all.range(EntryId::ALL).next_back()] {
         match outermost {
             Some(pending) => write_id(pending.id, reply),
             None => reply.null(),
@@ -94,7 +97,7 @@ pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Comman
         reply.map(6);
         field("name", reply).bulk(&group.name);
         field("consumers", reply).count(stream.consumers(&group.name).len());
-        field("pending", reply).count(stream.pending(&group.name, EntryId::ALL).len());
+        field("pending", reply).count(stream.pending.of(&group.name).len());
         write_progress(stream, group, items.clock.log_version().has_exact_lags(), reply);
     })
 }
@@ -153,21 +156,28 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Comman
 /// `count` for each consumer.
 fn write_group(items: &Items, stream: &Stream, group: &Group, count: usize, reply: &mut Reply) -> CommandResult {
     let to_unix_ms = |ms| items.clock.to_unix_ms(ms) as i64;
-    let write_some = |all: crate::rope::Iter<Pending>, with_consumer, reply: &mut Reply| {
-        field("pel-count", reply).count(all.len());
+    let write_some = |all: &mut dyn ExactSizeIterator<Item = &Pending>, with_consumer, reply: &mut Reply| {
         write_all(all.take(count), field("pending", reply), |it, reply| {
-            write_pending(it, with_consumer, to_unix_ms(it.delivered_ms), reply)
+            write_pending(it, with_consumer, it.consumer.as_ref().map_or(0, |_| to_unix_ms(it.delivered_ms)), reply)
         })
     };
-    reply.map(7);
+    // Clients for Redis 7.4 may refuse the field `nacked-count`, so it appears only once XNACK is used.
+    let pending = stream.pending.of(&group.name);
+    let released = pending.released_len();
+    reply.map(7 + usize::from(released > 0));
     field("name", reply).bulk(&group.name);
     write_progress(stream, group, items.clock.log_version().has_exact_lags(), reply);
-    write_some(stream.pending(&group.name, EntryId::ALL), true, reply)?;
+    field("pel-count", reply).count(pending.len());
+    if released > 0 {
+        field("nacked-count", reply).count(released);
+    }
+    write_some(&mut pending.range(EntryId::ALL), true, reply)?;
     field("consumers", reply).array(stream.consumers(&group.name).len());
-    stream.pending_of_consumers(&group.name).try_for_each(|(it, pending)| {
+    stream.pending_of_consumers(&group.name).try_for_each(|(it, mut pending)| {
         reply.map(4);
         field("name", reply).bulk(&it.name);
         field("seen-time", reply).integer(to_unix_ms(it.seen_ms));
-        write_some(pending, false, reply)
+        field("pel-count", reply).count(pending.len());
+        write_some(&mut pending, false, reply)
     })
 }

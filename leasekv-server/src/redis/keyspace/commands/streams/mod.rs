@@ -3,8 +3,9 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | IDs and entries in requests and replies |
-//! | `entries` | adds, lists and removes entries |
 //! | `blocks` | where approximate trimming ends |
+//! | `references` | removes entries with regard to the consumer groups |
+//! | `entries` | adds, lists and trims entries |
 //! | `reading` | XREAD and XREADGROUP |
 //! | `groups` | changes consumer groups and their pending entries |
 //! | `info` | XINFO and XPENDING |
@@ -22,6 +23,7 @@ pub(crate) mod entries;
 pub(crate) mod groups;
 pub(crate) mod info;
 pub(crate) mod reading;
+pub(crate) mod references;
 
 const INVALID_ID: Error = Error::constant("ERR Invalid stream ID specified as stream command argument");
 const NO_KEY: Error = Error::constant("ERR no such key");
@@ -110,8 +112,12 @@ fn write_id(id: EntryId, reply: &mut Reply) {
 }
 
 fn write_entry(entry: Entry, reply: &mut Reply) {
-    let words = entry.words();
     reply.array(2);
+    write_id_and_words(entry, reply);
+}
+
+fn write_id_and_words(entry: Entry, reply: &mut Reply) {
+    let words = entry.words();
     write_id(entry.id, reply);
     reply.array(words.len());
     words.for_each(|word| reply.bulk(word));
@@ -127,10 +133,9 @@ fn write_all<T>(
     write_each(all, reply, write)
 }
 
-/// Checks the time limit before a pending entry is changed, if the names are long enough to make that slow.
-fn check_long_names(stream: &Stream, group: &[u8], consumer: &[u8], reply: &Reply) -> CommandResult {
-    match stream.average_name_bytes().max(group.len() + consumer.len()) > 256 {
-        true => reply.check_time(),
-        false => Ok(()),
-    }
+/// Returns a function to call before each change of a pending entry. It checks the time limit, if the names are long enough
+/// to make such changes slow.
+fn long_names_check(stream: &Stream, group: &[u8], consumer: &[u8]) -> impl Fn(&Reply) -> CommandResult + use<> {
+    let are_long = stream.pending.average_name_bytes().max(group.len() + consumer.len()) > 256;
+    move |reply| if are_long { reply.check_time() } else { Ok(()) }
 }

@@ -4,20 +4,25 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{check_long_names, edit_consumer, find_group, id, write_all, write_entry, write_id};
+use super::{edit_consumer, find_group, id, long_names_check, write_all, write_entry, write_id, write_id_and_words};
+use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::arguments::{integer, integer_or, is, next_value, require, zero_as_unlimited};
-use crate::redis::keyspace::limits::{CommandResult, check_length, collect_checked};
+use crate::redis::keyspace::limits::{CommandResult, check_length, collect_checked, write_each};
+use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
-use crate::redis::types::Stream;
-use crate::redis::types::stream::{EntryId, Group, Pending};
+use crate::redis::types::pending::Pending;
+use crate::redis::types::stream::{EntryId, Group};
+use crate::redis::types::{Entry, Stream, Text};
 
 /// The arguments of XREAD or XREADGROUP.
 pub(crate) struct XreadArgs<'a> {
     /// The names of the group and the consumer; `None` for XREAD.
     pub group_and_consumer: Option<(&'a [u8], &'a [u8])>,
-    count: usize,
+    pub count: usize,
+    /// The value of the option CLAIM.
+    pub min_idle_ms: Option<u64>,
     needs_acknowledgement: bool,
     /// The value of the option BLOCK.
     pub timeout: Option<Duration>,
@@ -27,19 +32,32 @@ pub(crate) struct XreadArgs<'a> {
 
 impl<'a> XreadArgs<'a> {
     pub(crate) fn parse(args: &'a [&'a [u8]]) -> Result<XreadArgs<'a>, Error> {
+        XreadArgs::parse_in(args, LogVersion::LATEST)
+    }
+
+    /// Like [`parse`](Self::parse), but knows only the options of `version`.
+    pub(crate) fn parse_in(args: &'a [&'a [u8]], version: LogVersion) -> Result<XreadArgs<'a>, Error> {
         let has_group = is(args[0], "xreadgroup");
         let only_for_groups = |word: &str| {
             Error::new(format!("ERR The {word} option is only supported by XREADGROUP. You called XREAD instead."))
         };
         let (mut group_and_consumer, mut count, mut needs_acknowledgement, mut timeout) =
             (None, usize::MAX, true, None);
-        let mut rest = &args[1..];
+        let (mut min_idle_ms, mut rest) = (None, &args[1..]);
         loop {
             match &*next_value(&mut rest)?.to_ascii_lowercase() {
                 b"block" => {
                     let ms = integer_or(next_value(&mut rest)?, "ERR timeout is not an integer or out of range")?;
                     require(ms >= 0, "ERR timeout is negative")?;
                     timeout = Some(Duration::from_millis(ms as u64));
+                }
+                b"claim" if version.has_options_of_8() && !rest.is_empty() => {
+                    if !has_group {
+                        return Err(only_for_groups("CLAIM"));
+                    }
+                    let ms = integer_or(next_value(&mut rest)?, "ERR min-idle-time is not an integer or out of range")?;
+                    require(ms >= 0, "ERR min-idle-time must be a positive integer")?;
+                    min_idle_ms = Some(ms as u64);
                 }
                 b"count" => count = zero_as_unlimited(integer(next_value(&mut rest)?)?.max(0) as usize),
                 b"group" if has_group => group_and_consumer = Some((next_value(&mut rest)?, next_value(&mut rest)?)),
@@ -56,7 +74,7 @@ impl<'a> XreadArgs<'a> {
         )?;
         require(has_group == group_and_consumer.is_some(), "ERR Missing GROUP option for XREADGROUP")?;
         let (keys, ids) = rest.split_at(rest.len() / 2);
-        Ok(XreadArgs { group_and_consumer, count, needs_acknowledgement, timeout, keys, ids })
+        Ok(XreadArgs { group_and_consumer, count, min_idle_ms, needs_acknowledgement, timeout, keys, ids })
     }
 
     /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$`, `+` and `>`.
@@ -96,6 +114,26 @@ impl<'a> XreadArgs<'a> {
     pub(crate) fn ids_for_retry(&self, items: &Items) -> Result<Vec<String>, Error> {
         let fixed = |(id, arg): (EntryId, &&[u8])| if *arg == b"+" { "+".to_owned() } else { id.to_string() };
         Ok(self.start_ids(items)?.into_iter().zip(self.ids).map(fixed).collect())
+    }
+
+    /// The pending entries that `CLAIM` can take from `stream`, now or later, in the order in which it does. Each comes with
+    /// the time from which it is idle enough, on `clock`. Those that become so after `until_ms` are left out.
+    pub(crate) fn claimable<'s>(
+        &self,
+        stream: &'s Stream,
+        clock: Clock,
+        until_ms: u64,
+    ) -> impl Iterator<Item = (u64, &'s Pending, Entry<'s>)> + use<'s> {
+        let with_times = |((group, _), min_idle_ms): ((&[u8], _), u64)| {
+            stream.longest_idle(group).map(move |it| match it.consumer {
+                Some(_) => (it.delivered_ms.saturating_add(min_idle_ms), it),
+                // As in Redis, a released entry has been idle since 1970.
+                None => (clock.to_log_ms(min_idle_ms), it),
+            })
+        };
+        let all = self.group_and_consumer.zip(self.min_idle_ms).map(with_times).into_iter().flatten();
+        all.take_while(move |(due_ms, _)| *due_ms <= until_ms)
+            .filter_map(|(due_ms, it)| Some((due_ms, it, stream.entries.get(it.id)?)))
     }
 
     /// Returns an upper bound on how many clients could be served now if they all waited with this request. With
@@ -159,7 +197,7 @@ fn write_streams(
 }
 
 pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-    let reading = XreadArgs::parse(args)?;
+    let reading = XreadArgs::parse_in(args, items.clock.log_version())?;
     let starts = reading.start_ids(items)?;
     write_streams(reading.keys, reply, |number, reply| {
         let stream = items.collection_or_empty::<Stream>(reading.keys[number])?;
@@ -170,90 +208,132 @@ pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Command
 }
 
 pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-    let reading = XreadArgs::parse(args)?;
-    let (starts, now_ms) = (reading.start_ids(items)?, items.clock.ms());
-    let is_exact = items.clock.log_version().has_exact_lags();
+    let clock = items.clock;
+    let reading = &XreadArgs::parse_in(args, clock.log_version())?;
+    let starts = reading.start_ids(items)?;
     let (group, consumer) = reading.group_and_consumer.ok_or(Error::SYNTAX)?;
     write_streams(reading.keys, reply, |number, reply| {
         let (key, wants_new) = (reading.keys[number], reading.ids[number] == b">");
         let (stream, group) = find_group(items, key, group, "")?;
-        check_long_names(stream, &group.name, consumer, reply)?;
-        let (is_served, group) = (!wants_new || stream.after(group.last_id).len() > 0, group.clone());
-        if !is_served && !items.clock.log_version().has_polling_consumers() {
+        let check_time = long_names_check(stream, &group.name, consumer);
+        check_time(reply)?;
+        let selected = match wants_new {
+            true => write_idle_and_new(stream, group, reading, clock, reply)?,
+            false => Selected { again: write_history(stream, starts[number], reading, reply)?, new: Vec::new() },
+        };
+        let is_served = !(wants_new && selected.again.is_empty() && selected.new.is_empty());
+        if !is_served && !clock.log_version().has_polling_consumers() {
             return Ok(false);
         }
-        edit_consumer(items, [key, &group.name.clone(), consumer], |stream| {
-            let consumer = stream.touch_consumer(&group, consumer, now_ms);
-            if !is_served {
-                return Ok(());
+        reply.check_room(if reading.needs_acknowledgement { selected.new.len() * PENDING_MEMORY_BYTES } else { 0 })?;
+        let group = group.clone();
+        edit_consumer(items, [key, &group.name, consumer], |stream| {
+            let consumer = stream.touch_consumer(&group, consumer, clock.ms());
+            if is_served {
+                selected.deliver(stream, &group.name, &consumer, reading, clock, || check_time(reply))?;
+                advance(stream, group.clone(), &selected.new, clock.log_version());
             }
-            let delivery = Pending {
-                group: group.name.clone(),
-                consumer,
-                id: starts[number],
-                delivered_ms: now_ms,
-                deliveries: 1,
-            };
-            match wants_new {
-                true => deliver_new(stream, group, &delivery, &reading, is_exact, reply),
-                false => deliver_again(stream, &delivery, reading.count, reply),
-            }
+            Ok(())
         })?;
         Ok(is_served)
     })
 }
 
 /// The approximate memory of a pending entry, with its place in the indexes.
-const PENDING_MEMORY_BYTES: usize = 320;
+pub(super) const PENDING_MEMORY_BYTES: usize = 320;
 
-/// Replies with entries that the consumer group has not read yet, and marks them as pending unless NOACK was given.
-fn deliver_new(
-    stream: &mut Stream,
-    mut group: Group,
-    delivery: &Pending,
+/// The entries of one stream that XREADGROUP delivers.
+struct Selected {
+    /// Pending entries, with the number of their earlier deliveries.
+    again: Vec<(EntryId, i64)>,
+    /// Entries that the group has not read yet.
+    new: Vec<EntryId>,
+}
+
+impl Selected {
+    /// Makes the entries pending for `consumer`. With NOACK, new entries do not become pending.
+    fn deliver(
+        &self,
+        stream: &mut Stream,
+        group: &Text,
+        consumer: &Text,
+        reading: &XreadArgs,
+        clock: Clock,
+        check_time: impl Fn() -> CommandResult,
+    ) -> CommandResult {
+        let delivery =
+            |id, deliveries| Pending { id, consumer: Some(consumer.clone()), delivered_ms: clock.ms(), deliveries };
+        let mut pending = stream.pending.edit(group);
+        for &(id, deliveries) in &self.again {
+            check_time()?;
+            pending.set(delivery(id, deliveries.saturating_add(1)), clock.log_version().has_options_of_8());
+        }
+        for &id in self.new.iter().filter(|_| reading.needs_acknowledgement) {
+            check_time()?;
+            pending.set_next(delivery(id, 1));
+        }
+        Ok(())
+    }
+}
+
+/// Writes the entries that CLAIM takes, and then those that the group has not read yet.
+fn write_idle_and_new(
+    stream: &Stream,
+    group: &Group,
     reading: &XreadArgs,
-    is_exact: bool,
+    clock: Clock,
     reply: &mut Reply,
-) -> CommandResult {
-    let entries = stream.after(group.last_id).take(reading.count);
-    write_all(entries.clone(), reply, write_entry)?;
-    let ids = collect_checked(entries.map(|entry| entry.id), reply)?;
-    reply.check_room(if reading.needs_acknowledgement { ids.len() * PENDING_MEMORY_BYTES } else { 0 })?;
-    for id in ids {
-        check_long_names(stream, &delivery.group, &delivery.consumer, reply)?;
-        let counted = group.read.filter(|_| match is_exact {
+) -> Result<Selected, Error> {
+    let idle = collect_checked(reading.claimable(stream, clock, clock.ms()).take(reading.count), reply)?;
+    let new = stream.after(group.last_id).take(reading.count - idle.len());
+    if reading.min_idle_ms.is_none() {
+        write_all(new.clone(), reply, write_entry)?;
+    } else {
+        let idle_ms = |it: &Pending| it.idle_ms(clock.ms()).unwrap_or(clock.unix_ms()).cast_signed();
+        let claimed = idle.iter().map(|&(_, it, entry)| (entry, [idle_ms(it), it.deliveries]));
+        reply.array(idle.len() + new.len());
+        write_each(claimed.chain(new.clone().map(|entry| (entry, [0, 0]))), reply, |(entry, numbers), reply| {
+            reply.array(4);
+            write_id_and_words(entry, reply);
+            numbers.into_iter().for_each(|number| reply.integer(number));
+        })?;
+    }
+    let again = collect_checked(idle.iter().map(|(_, it, _)| (it.id, it.deliveries)), reply)?;
+    Ok(Selected { again, new: collect_checked(new.map(|entry| entry.id), reply)? })
+}
+
+/// Writes the consumer's pending entries after `start`. Returns those that the stream still has, with their deliveries.
+fn write_history(
+    stream: &Stream,
+    start: EntryId,
+    reading: &XreadArgs,
+    reply: &mut Reply,
+) -> Result<Vec<(EntryId, i64)>, Error> {
+    let (group, consumer) = reading.group_and_consumer.ok_or(Error::SYNTAX)?;
+    let owned = stream.pending.of(group).of_consumer(consumer, start..=EntryId::MAX).filter(|it| it.id > start);
+    let owned = collect_checked(owned.take(reading.count).map(|it| (it, stream.entries.get(it.id))), reply)?;
+    write_all(owned.iter(), reply, |(it, entry), reply| match entry {
+        Some(entry) => write_entry(*entry, reply),
+        None => {
+            reply.array(2);
+            write_id(it.id, reply);
+            reply.null_array();
+        }
+    })?;
+    collect_checked(owned.iter().filter(|(_, entry)| entry.is_some()).map(|(it, _)| (it.id, it.deliveries)), reply)
+}
+
+/// Notes that `group` has read the entries `ids`, which follow its last one.
+fn advance(stream: &mut Stream, mut group: Group, ids: &[EntryId], version: LogVersion) {
+    for &id in ids {
+        let counted = group.read.filter(|_| match version.has_exact_lags() {
             true => stream.is_whole_from(group.last_id),
             false => !stream.has_gaps_from(id),
         });
         group.read = counted.map(|read| read.saturating_add(1)).or_else(|| stream.added_through(id));
         group.last_id = id;
-        if reading.needs_acknowledgement {
-            stream.set_pending(Pending { id, ..delivery.clone() });
-        }
     }
-    stream.set_group(group);
-    Ok(())
-}
-
-/// Redelivers up to `count` of the consumer's pending entries, starting after `delivery.id`.
-fn deliver_again(stream: &mut Stream, delivery: &Pending, count: usize, reply: &mut Reply) -> CommandResult {
-    let owned = stream.consumer_pending(&delivery.group, &delivery.consumer, delivery.id..=EntryId::MAX);
-    let owned = collect_checked(owned.filter(|it| it.id > delivery.id).take(count).cloned(), reply)?;
-    write_all(owned.into_iter(), reply, |old, reply| match stream.entry(old.id) {
-        // `write_all` then fails, too.
-        _ if check_long_names(stream, &old.group, &old.consumer, reply).is_err() => {}
-        Some(entry) => {
-            write_entry(entry, reply);
-            stream.set_pending(Pending {
-                delivered_ms: delivery.delivered_ms,
-                deliveries: old.deliveries.saturating_add(1),
-                ..old
-            });
-        }
-        None => {
-            reply.array(2);
-            write_id(old.id, reply);
-            reply.null_array();
-        }
-    })
+    if !ids.is_empty() {
+        stream.set_group(group);
+    }
 }
