@@ -476,6 +476,11 @@ impl<C: Command> Core<C> {
         known == incarnation
     }
 
+    /// The incarnation of `peer` whose messages this replica accepts; `None` if it has accepted none yet.
+    pub(super) fn known_incarnation(&self, peer: Id) -> Option<Incarnation> {
+        self.peers.get(&peer)?.incarnation
+    }
+
     /// Makes the next [`check_incarnation`](Self::check_incarnation) for `peer` count as the first one.
     pub(super) fn forget_incarnation(&mut self, peer: Id) {
         let known = self.peers.get_mut(&peer).and_then(|it| it.incarnation.take());

@@ -63,6 +63,12 @@ pub enum Mistake {
     OlderAnswerCounts,
     /// Injected bug: the leader counts a keep-alive, whose time is later than any read.
     KeepAliveCounts,
+    /// Injected bug: the leader answers a learner's ReadIndex request without a round, as if it came from a voter.
+    LearnerRequestCounts,
+    /// Injected bug: the leader answers its own ReadIndex request without a round, and so counts itself twice.
+    OwnRequestCounts,
+    /// Injected bug: a follower's ReadIndex request also confirms the reads that other members have received before it.
+    RequestConfirmsOthers,
 }
 
 /// Makes [`Mistake::LeaseSurvivesRestart`].

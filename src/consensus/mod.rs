@@ -73,7 +73,7 @@
 //! | `links` | sending each entry only once, over links such as TCP |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
-//! | `rounds` | confirming reads without a lease, by empty appends |
+//! | `rounds` | confirming reads without a lease, by empty appends or by a follower's own request |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
 //! | [`configuration`] | log entries that set the membership and the lease duration |
 //! | [`options`] | all constants, with their units, reasons and constraints |
@@ -120,6 +120,7 @@ pub use message::{Body, Message};
 pub use node::{Consensus, NotLeader};
 pub use options::{Options, Storage};
 pub(crate) use replication::progress::{Progress, State};
+pub use rounds::ReadIndexRequest;
 pub use time::Time;
 pub use types::{Incarnation, Index, LogId, Term};
 pub use view::RoleName;

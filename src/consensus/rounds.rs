@@ -21,11 +21,46 @@
 //! - A learner's receipt.
 //!
 //! A round gives no lease and extends none. A new leader waits only for leases that rest on entries (`lease.rs`).
+//!
+//! # A follower's request can replace the round
+//!
+//! A member that serves reads itself asks the leader for its commit index, in a *ReadIndex request*. The *asker* must
+//! create that request after its reads have arrived, and send it only to the leader of its current term. The leader
+//! answers without a round when all of these hold:
+//! - It has committed an entry of its term.
+//! - It forms a quorum of its latest configuration with the asker, which is another member. So there are at most three
+//!   voters.
+//! - The asker has the incarnation that the leader knows, and so has forgotten no vote.
+//!
+//! Why the leader's commit index then covers all that was committed before a read that arrived at the asker at time a:
+//! after a, the asker was in a term that the receiver has led. Terms only grow, so that term is at most the receiver's
+//! present one, and the request needs no term. Hence neither of the two had voted in a later term before a. That is step
+//! 1 above, and steps 2 and 3 follow.
+//!
+//! These never count:
+//! - The leader's request to itself. That is one voter, not two.
+//! - A learner's request.
+//! - A request for any read but the asker's earlier ones. It may have been on its way while the asker voted for a later
+//!   leader, so it says nothing about a read that arrived elsewhere meanwhile.
 
 use super::entry::Command;
+use super::mistakes::Mistake;
 use super::node::Consensus;
 use super::role::Role;
 use super::time::Time;
+use super::types::Incarnation;
+use crate::id::Id;
+
+/// A ReadIndex request that the leader has received. The caller sends these requests and their answers.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadIndexRequest {
+    /// The member that created the request, after its reads had arrived, for the leader of its current term.
+    pub asker: Id,
+    /// The incarnation of the process that sent the request; `None` if it is not known.
+    pub incarnation: Option<Incarnation>,
+    /// Must not be earlier than the request's true arrival at the leader.
+    pub arrived_at: Time,
+}
 
 impl<C: Command> Consensus<C> {
     /// Makes the leader confirm the reads that have arrived by `arrived_at`, which must not be earlier than their true
@@ -40,10 +75,39 @@ impl<C: Command> Consensus<C> {
     /// Whether a round has confirmed a read that arrived at `arrived_at`. The read may then run on the state at the
     /// present commit index. Always `false` unless this replica leads.
     pub fn has_confirmed(&self, arrived_at: Time) -> bool {
+        self.replicator().is_some_and(|it| self.has_own_commit() && arrived_at < it.echoed_by_quorum(&self.core))
+    }
+
+    /// Returns whether the leader may answer `request` with its present commit index. If not, it
+    /// [requests a round](Self::request_round), and the caller asks again later. Always `false` unless this replica leads.
+    pub fn confirm_request(&mut self, request: ReadIndexRequest) -> bool {
+        let needs_no_round = self.is_leader() && self.has_own_commit() && self.is_quorum_with_asker(request);
+        if needs_no_round
+            && self.core.options.makes(Mistake::RequestConfirmsOthers)
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.replicator.fake_echo(request.asker, self.core.now);
+        }
+        let is_confirmed = needs_no_round || self.has_confirmed(request.arrived_at);
+        if !is_confirmed {
+            self.request_round(request.arrived_at);
+        }
+        is_confirmed
+    }
+
+    fn has_own_commit(&self) -> bool {
+        self.core.is_of_this_term(self.core.log.commit_index())
+    }
+
+    /// Whether the asker is a second voter beside the leader, which always is one, and two voters are a quorum.
+    fn is_quorum_with_asker(&self, ReadIndexRequest { asker, incarnation, .. }: ReadIndexRequest) -> bool {
         let core = &self.core;
-        self.replicator().is_some_and(|replicator| {
-            core.is_of_this_term(core.log.commit_index()) && arrived_at < replicator.echoed_by_quorum(core)
-        })
+        let is_voter = core.members.is_voter(asker) || core.options.makes(Mistake::LearnerRequestCounts);
+        let is_second_voter = match asker == core.own_id() {
+            true => core.options.makes(Mistake::OwnRequestCounts),
+            false => is_voter && incarnation.is_some() && incarnation == core.known_incarnation(asker),
+        };
+        is_second_voter && core.members.quorum() <= 2
     }
 }
 
@@ -54,7 +118,6 @@ mod tests {
     use super::*;
     use crate::consensus::message::{AppendResponse, Body};
     use crate::consensus::{Envelope, Index, Members, Message, Options, Storage};
-    use crate::id::Id;
 
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     struct Put;
@@ -142,6 +205,27 @@ mod tests {
         assert!(pair.leader.has_confirmed(read));
         assert_eq!((pair.leader.log().commit_index(), pair.leader.lease_left()), (Index(1), None));
         assert_eq!(pair.ask(), [], "the round is over");
+    }
+
+    #[test]
+    fn only_a_request_of_the_known_incarnation_of_another_voter_needs_no_round() {
+        let [own, known] = [Pair::new().leader, Pair::new().follower].map(|it| it.incarnation());
+        for (asker, incarnation, needs_round) in [
+            (FOLLOWER, Some(known), false),
+            (FOLLOWER, Some(Incarnation(known.0 ^ 1)), true),
+            (FOLLOWER, None, true),
+            (LEADER, Some(own), true),
+            (Id(3), Some(known), true),
+        ] {
+            let mut pair = Pair::new();
+            let request = ReadIndexRequest { asker, incarnation, arrived_at: pair.now };
+            assert_eq!(pair.leader.confirm_request(request), !needs_round, "{request:?}");
+            let responses = pair.ask();
+            assert_eq!(responses.len(), usize::from(needs_round), "{request:?}");
+            pair.answer(responses);
+            assert!(pair.leader.confirm_request(request) && !pair.follower.confirm_request(request));
+            assert_eq!(pair.leader.has_confirmed(request.arrived_at), needs_round, "only a round confirms other reads");
+        }
     }
 
     #[test]

@@ -38,6 +38,7 @@ impl Member {
             Some(now)
         };
         self.freshness.note_message(now, &message, echoed, &self.core.consensus);
+        self.forwarding.note_incarnation(from, message.incarnation);
         let incoming = self.core.consensus.incoming_snapshot();
         self.core.consensus.receive(now, from, message);
         if let Some(last) = self.core.consensus.incoming_snapshot().filter(|last| Some(*last) != incoming) {

@@ -40,9 +40,10 @@ pub enum Message {
     /// From the leader, after a probe: the requests of this run from number `from` on have not arrived.
     Resend { run: u64, from: u64 },
     /// To the leader: a ReadIndex request. The sender numbers its reads and its ReadIndex requests from one counter, so
-    /// this request covers all reads whose number is below `serial`.
+    /// this request covers all reads whose number is below `serial`. It may be sent only to the leader of the sender's
+    /// current term, because the receiver counts it as the sender's confirmation of its leadership.
     Question { serial: u64 },
-    /// From the leader: the ReadIndex response, sent once it has confirmed that it still led when the request arrived.
+    /// From the leader: the ReadIndex response, sent once it has confirmed that it still led when the reads arrived.
     /// Contains its commit index, and its current time for key expiry.
     Answer { serial: u64, commit: LogId, at_ms: u64 },
     /// From the leader: this entry is committed.

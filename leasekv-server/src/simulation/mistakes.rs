@@ -57,6 +57,13 @@ fn mistakes_in_rounds_are_found() {
     assert_eq!(missed(&mistakes, |plan| plan.is_short && plan.ticks_us.contains(&1_000)), []);
 }
 
+#[test]
+#[ignore = "slow"]
+fn mistakes_in_read_index_requests_are_found() {
+    let fits = |plan: &Plan| is_quick(plan) && plan.has_standalone && !plan.is_quiet;
+    assert_eq!(missed(&[Mistake::OwnRequestCounts, Mistake::RequestConfirmsOthers], fits), []);
+}
+
 fn assert_found_in_forwarding(mistake: forwarding::Mistake) {
     let plant = |plan| Plan { forwarding_mistake: Some(mistake), ..plan };
     let fits = |plan: &Plan| plan.is_short && plan.has_standalone && !plan.is_quiet;

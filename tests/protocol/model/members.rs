@@ -4,6 +4,7 @@
 //! campaign among some replicas, or the leader's appends to one follower. Writes are durable immediately.
 
 mod reads;
+mod requests;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use super::assert_on_page;
 use super::options::{TICK, batched, with_disks};
 use reads::{READ_IS_CONFIRMED, READ_IS_FRESH, Reads};
+use requests::Request;
 
 const INITIAL_MEMBERS: [Id; 3] = [Id(0), Id(1), Id(2)];
 const NEW_MEMBER: Id = Id(3);
@@ -87,6 +89,7 @@ struct Budget {
     waits: u8,
     reads: u8,
     delays: u8,
+    requests: u8,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -104,6 +107,8 @@ enum Step {
     Crash(Id),
     Wait,
     Reading(reads::Step),
+    /// A read arrives at a replica, which sends a ReadIndex request to the leader of its term.
+    Ask(Id),
 }
 
 #[derive(Clone, Debug)]
@@ -122,6 +127,7 @@ struct Cluster {
     /// The entries that any replica has committed, each with the term in which it was first committed.
     committed: Vec<(LogId, Term)>,
     reads: Reads,
+    request: Option<Request>,
     /// A hash of the terms, votes, logs, acknowledgements and leases. States with equal hashes are explored only once.
     fingerprint: u64,
 }
@@ -247,6 +253,10 @@ impl Cluster {
                 self.now = self.now + WAIT;
             }
             Step::Reading(step) => self.apply_read_step(step),
+            Step::Ask(id) => {
+                spend(&mut self.budget.requests)?;
+                self.request = Some(self.request_of(id)?);
+            }
         }
         self.observe();
         Some(())
@@ -275,7 +285,7 @@ impl Cluster {
                 (entry, waits).hash(&mut hasher);
             }
         }
-        (self.budget, &self.leaders, &self.committed).hash(&mut hasher);
+        (self.budget, &self.leaders, &self.committed, self.request).hash(&mut hasher);
         self.reads.fingerprint(&mut hasher);
         self.fingerprint = hasher.finish();
     }
@@ -316,6 +326,7 @@ impl Model for Search {
             leaders: Vec::new(),
             committed: Vec::new(),
             reads: Reads::default(),
+            request: None,
             fingerprint: 0,
         };
         first.ids().for_each(|id| drop(cluster.output(id)));
@@ -334,6 +345,7 @@ impl Model for Search {
         for replica in cluster.all() {
             let (id, others) = (replica.members().own_id(), replica.members().other_voters());
             steps.push(Step::Crash(id));
+            steps.extend((cluster.budget.requests > 0).then_some(Step::Ask(id)));
             // Let this replica run for election, once with each set of voters that is just large enough to elect it.
             for chosen in
                 (0..1_u32 << others.len()).filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
@@ -360,7 +372,7 @@ impl Model for Search {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ONE_LEADER, |_, cluster: &Cluster| {
                 cluster
                     .leaders
@@ -391,7 +403,11 @@ impl Model for Search {
                     it.term() > Term(1) && it.may_configure() && search.scene.changes(configuration(it)).is_empty()
                 })
             }),
-        ]
+        ];
+        if self.budget.requests > 0 {
+            properties.extend(requests::properties());
+        }
+        properties
     }
 }
 
@@ -416,7 +432,8 @@ fn check(scene: Scene, budget: Budget) -> usize {
     checker.unique_state_count()
 }
 
-const FAULTS: Budget = Budget { campaigns: 1, crashes: 1, puts: 0, lost_receipts: 1, waits: 0, reads: 0, delays: 0 };
+const FAULTS: Budget =
+    Budget { campaigns: 1, crashes: 1, puts: 0, lost_receipts: 1, waits: 0, reads: 0, delays: 0, requests: 0 };
 const CONTEST: Budget = Budget { campaigns: 2, crashes: 0, lost_receipts: 0, ..FAULTS };
 const WAITS: Budget = Budget { waits: 2, ..FAULTS };
 

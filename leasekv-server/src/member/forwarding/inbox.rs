@@ -148,7 +148,7 @@ impl Inbox {
     }
 
     pub(crate) fn has_read_index_requests(&self) -> bool {
-        self.read_index_requests.latest_arrival().is_some()
+        !self.read_index_requests.is_empty()
     }
 
     /// The number of the next request that is expected in `run`.

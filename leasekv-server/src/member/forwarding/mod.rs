@@ -35,6 +35,9 @@
 //! once it has applied that index. A read that follows an unanswered write of the same connection is instead numbered
 //! like a write, and runs at its own position in the log.
 //!
+//! With three voters, a voting follower and the leader are a quorum, so the request is itself the confirmation
+//! (`consensus/rounds.rs`). The leader's own requests, a learner's, and all in a larger cluster wait for a round.
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
@@ -56,13 +59,14 @@ mod origin;
 mod read_index;
 mod subscribers;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::log::warn;
 
 use super::clients::{Clients, ConnectionId, Interest, Request, Requests, Submitted};
 use super::health::{HealthCheck, Turn};
-use super::log::{Core, Freshness, Reads, is_confirmed};
+use super::log::{Core, Freshness, Reads, confirm_request};
 use super::peers::handshake::DiskState;
 use super::peers::{LinkState, Peers};
 use crate::redis::Protocol;
@@ -70,7 +74,7 @@ use crate::redis::transaction::EXEC_WRITES;
 use availability::{Closing, PortState, Situation};
 use copies::{AppliedReports, Copies};
 use freezes::{FreezeDetector, is_time_settled};
-use leasekv::consensus::{LogId, Term, Time};
+use leasekv::consensus::{Incarnation, LogId, ReadIndexRequest, Term, Time};
 use leasekv::id::Id;
 
 pub use super::clients::{Claim, NOBODY};
@@ -107,6 +111,9 @@ pub(super) struct Forwarding {
     sent_counts: subscribers::SentCounts,
     stale_counts: subscribers::StaleCounts,
     outbox: Vec<(Id, Message)>,
+    /// The incarnation in the Raft messages on each peer's present connection. A ReadIndex request names none, but comes
+    /// from the same process as those messages.
+    incarnations: BTreeMap<Id, Incarnation>,
     /// The last entry that a leader has reported as committed, in a message of this module.
     reported_commit: LogId,
     /// The term in which the last probe was sent. The leader of a new term gets a probe at once.
@@ -140,6 +147,7 @@ impl Forwarding {
             sent_counts: subscribers::SentCounts::default(),
             stale_counts: subscribers::StaleCounts::default(),
             outbox: Vec::new(),
+            incarnations: BTreeMap::new(),
             reported_commit: LogId::default(),
             probed_term: Term(0),
             probe_at: now,
@@ -179,12 +187,18 @@ impl Forwarding {
     }
 
     /// Records a new connection from `peer`. The peer may have restarted unnoticed, even with another release, so it
-    /// must send its subscriber counts and its applied index again.
+    /// must send its incarnation, its subscriber counts and its applied index again.
     pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
+        self.incarnations.remove(&peer);
         self.freezes.make_time_request_due();
         self.health.note_reconnect(peer);
         self.applied.received.remove(&peer);
         self.stale_counts.note_connected(peer, core.now());
+    }
+
+    /// Records the incarnation in a Raft message from `peer`, whether or not consensus accepts it.
+    pub(super) fn note_incarnation(&mut self, peer: Id, incarnation: Incarnation) {
+        self.incarnations.insert(peer, incarnation);
     }
 
     /// Drops what was received from `peer`, which may have crashed: its health report, its requests, and its *claims*
@@ -269,7 +283,11 @@ impl Forwarding {
                 origin.resend(run, number);
             }
             Message::Question { serial } if serial & ONLY_TIME != 0 => self.answer(from, serial, core, clients),
-            Message::Question { serial } => inbox.read_index_requests.add(from, serial, core.now()),
+            Message::Question { serial } => {
+                let incarnation = self.incarnations.get(&from).copied();
+                let request = ReadIndexRequest { asker: from, incarnation, arrived_at: core.now() };
+                inbox.read_index_requests.add(serial, request);
+            }
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_read_index(serial, commit.index, at_ms);
                 *reported_commit = commit.max(*reported_commit);
@@ -326,6 +344,7 @@ impl Forwarding {
         let is_unreachable = |peer| peers.link(peer) == LinkState::Unreachable;
         self.stale_counts.expire(core.now(), is_unreachable, &mut core.keyspace().channels());
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
+        self.incarnations.retain(|peer, _| peers.knows(*peer));
         self.health.note_links(|id| peers.is_linked(id));
         self.freezes.note_reports(peers);
         self.is_linked = match core.consensus.leader() {
@@ -440,10 +459,7 @@ impl Forwarding {
     /// Responds to the ReadIndex requests for which this member's leadership is confirmed, and requests a round of
     /// heartbeats to confirm it for the others.
     fn answer_read_index_requests(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
-        let answerable = self.inbox.read_index_requests.take_answerable(|arrived_at| is_confirmed(arrived_at, core));
-        if let Some(latest) = self.inbox.read_index_requests.latest_arrival() {
-            core.consensus.request_round(latest);
-        }
+        let answerable = self.inbox.read_index_requests.take_answerable(|request| confirm_request(request, core));
         reads.has_readers |= !answerable.is_empty();
         for (member, serial) in answerable {
             self.answer(member, serial, core, clients);

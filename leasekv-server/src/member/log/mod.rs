@@ -39,6 +39,6 @@ pub(super) use freshness::Freshness;
 pub use observer::ApplyObserver;
 pub(super) use pacing::Pacing;
 pub(super) use progress::{MAX_TURN_GAP, Progress};
-pub(super) use reads::{Reads, is_confirmed};
+pub(super) use reads::{Reads, confirm_request, is_confirmed};
 pub(super) use store::{ApplyHooks, Words, run_each};
 pub(crate) use store::{Checkpoint, run_without_replies};

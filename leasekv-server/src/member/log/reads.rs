@@ -4,7 +4,7 @@
 //! had committed anything by then. A valid *lease* proves that: for some time after a commit, no other leader can
 //! commit. Without a lease, the leader sends a *round* of empty appends, as in Raft's ReadIndex, and the responses of a
 //! quorum prove that it still leads. A read from the leader's own client waits for that round. If a follower has sent a
-//! ReadIndex request for its clients' reads, the leader's response waits for the round.
+//! ReadIndex request for its clients' reads, the leader's response waits for the round only if the two are no quorum.
 //!
 //! A round costs a round trip, but no disk sync. A lease costs a log entry and a sync, but then makes reads free for
 //! its duration. So occasional reads use rounds, and the leader renews its lease only while reads are frequent.
@@ -18,14 +18,19 @@ use std::time::Duration;
 use super::core::Core;
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::Keyspace;
-use leasekv::consensus::Time;
+use leasekv::consensus::{ReadIndexRequest, Time};
 
 /// Reads count as frequent if this many turns within one lease duration have served reads.
 const TURNS_FOR_A_LEASE: usize = 3;
 
-/// Whether this member's leadership is confirmed for a read or a ReadIndex request that arrived at `arrived_at`.
+/// Whether this member's leadership is confirmed for a read that arrived at `arrived_at`.
 pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
     !core.has_quorum_reads && core.consensus.lease_left().is_some() || core.consensus.has_confirmed(arrived_at)
+}
+
+/// Returns whether the leader may answer a ReadIndex request now. If not, it requests a round.
+pub(crate) fn confirm_request(request: ReadIndexRequest, core: &mut Core) -> bool {
+    is_confirmed(request.arrived_at, core) || core.consensus.confirm_request(request)
 }
 
 #[derive(Debug, Default)]

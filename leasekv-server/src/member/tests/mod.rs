@@ -6,6 +6,7 @@ mod gate;
 pub(super) mod machines;
 mod memory;
 mod outcomes;
+mod read_index;
 mod ttls;
 
 use super::{Batch, Member};

@@ -36,7 +36,7 @@ pub(crate) fn set_round_trip(time: Duration) {
 }
 
 /// Sends a pipeline, and returns the time until `count` further replies have come.
-fn time_of(world: &mut World, client: ConnectionId, lines: &[&str], count: usize) -> Duration {
+pub(super) fn time_of(world: &mut World, client: ConnectionId, lines: &[&str], count: usize) -> Duration {
     let (began, wanted) = (world.cluster.now, world.replies(client).len() + count);
     world.send_all(client, &lines.iter().map(|line| words(line)).collect::<Vec<_>>());
     while world.cluster.connections[client].replies.len() < wanted {
@@ -260,7 +260,8 @@ fn a_leader_that_is_cut_off_answers_no_read() {
 fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
     let mut world = quiet_world(1, Plan::default());
     let (_, [.., follower]) = clients(&mut world);
-    set_round_trip(Duration::from_millis(4));
+    // The round trip must outweigh the simulated work for 300 transactions.
+    set_round_trip(Duration::from_millis(20));
     let mut time_for = |lines: &[&str]| time_of(&mut world, follower, &lines.repeat(300), 300 * lines.len());
     let plain = time_for(&["PTTL k", "GET k"]);
     let cheap = time_for(&["MULTI", "PTTL k", "GET k", "EXEC"]);

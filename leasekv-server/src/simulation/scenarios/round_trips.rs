@@ -115,7 +115,8 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
             let is_read = spec.kind == Kind::Read && spec.op != Op::Script;
             let (sample, write) = (words(&line), words("set other 1"));
             for (hops, client) in (0..).zip(clients) {
-                let alone = (vec![sample.clone(); 20], hops + u8::from(!is_read || has_quorum_reads));
+                let alone =
+                    (vec![sample.clone(); 20], if is_read { hops.max(u8::from(has_quorum_reads)) } else { hops + 1 });
                 let mixed = ((0..20).flat_map(|_| [write.clone(), sample.clone()]).collect(), hops + 1);
                 // An expensive read lets no write pass.
                 let pipelines = [Some(alone), Some(mixed).filter(|_| !(is_read && spec.is_costly(&args)))];

@@ -141,7 +141,8 @@ impl Cluster {
     }
 }
 
-const LATE: Budget = Budget { campaigns: 1, crashes: 0, puts: 0, lost_receipts: 0, waits: 0, reads: 1, delays: 1 };
+const LATE: Budget =
+    Budget { campaigns: 1, crashes: 0, puts: 0, lost_receipts: 0, waits: 0, reads: 1, delays: 1, requests: 0 };
 
 #[test]
 fn rounds_are_safe() {

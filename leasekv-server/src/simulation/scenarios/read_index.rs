@@ -1,0 +1,111 @@
+//! Reads at the standalone ports, for which a member sends the leader a ReadIndex request.
+
+use std::time::Duration;
+
+use super::changes::join;
+use super::reads::{set_round_trip, time_of};
+use crate::simulation::SECOND;
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::system::network::Speed;
+use crate::simulation::system::with_network;
+use crate::simulation::world::{Plan, World};
+use leasekv::consensus::mistakes::Mistake;
+
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+
+/// Returns a cluster with quorum reads, and its machines: the leader, the other voters, and a learner.
+fn cluster(voters: usize, mistake: Option<Mistake>) -> (World, Vec<usize>) {
+    let mut world = quiet_world(1, Plan { members: voters, has_quorum_reads: true, mistake, ..Plan::default() });
+    let learner = usize::from(join(&mut world).0);
+    world.settle_down();
+    let leader = world.cluster.leader();
+    (world, (0..voters).map(|step| (leader + step) % voters).chain([learner]).collect())
+}
+
+/// The most round trips that one of several reads at `member` takes.
+fn round_trips(world: &mut World, member: usize) -> u32 {
+    let client = world.connect_standalone(member);
+    time_of(world, client, &["PING"], 1);
+    let longest = (0..5).map(|_| time_of(world, client, &["GET k"], 1)).max().expect("there are reads");
+    longest.div_duration_f64(ROUND_TRIP).round() as u32
+}
+
+#[test]
+fn a_read_takes_one_round_trip_at_each_of_up_to_three_voters() {
+    for (voters, wanted) in [(1, &[0, 1][..]), (2, &[1, 1, 2]), (3, &[1, 1, 1, 2]), (4, &[1, 2, 2, 2, 2])] {
+        let (mut world, members) = cluster(voters, None);
+        let speed = Speed { bytes_a_second: 100 << 20, latency: ROUND_TRIP / 2 };
+        let ways = members.iter().flat_map(|from| members.iter().map(|to| ((*from, *to), speed)));
+        with_network(|network| network.speeds.extend(ways));
+        assert_eq!(Vec::from_iter(members.iter().map(|it| round_trips(&mut world, *it))), wanted, "{voters} voters");
+    }
+}
+
+#[test]
+fn it_stays_one_round_trip_after_a_failover_with_a_voter_down_and_slow_disks() {
+    let (mut world, members) = cluster(3, None);
+    world.cluster.cut_off(members[0]);
+    let writer = world.connect_standalone(members[1]);
+    time_of(&mut world, writer, &["SET k v"], 1);
+    set_round_trip(ROUND_TRIP);
+    members.iter().for_each(|index| world.cluster.set_sync(*index, 2 * SECOND));
+    world.send(writer, "SET other v");
+    assert_eq!([members[1], members[2]].map(|it| round_trips(&mut world, it)), [1, 1]);
+}
+
+/// The members that a partition separates from a new leader. The last one gets a read.
+#[derive(Clone, Copy, Debug)]
+enum Minority {
+    Leader,
+    LeaderAndLearner,
+    TwoOfFive,
+    /// The leader is frozen, and later finds a request that a follower sent before the election.
+    LeaderWithOldRequest,
+}
+
+/// Whether a read in the minority misses a write that the new leader has acknowledged before.
+fn is_read_stale(minority: Minority, mistake: Option<Mistake>) -> bool {
+    let (mut world, members) = cluster(if matches!(minority, Minority::TwoOfFive) { 5 } else { 3 }, mistake);
+    let cut_off = match minority {
+        Minority::Leader | Minority::LeaderWithOldRequest => vec![members[0]],
+        Minority::LeaderAndLearner => vec![members[0], members[3]],
+        Minority::TwoOfFive => vec![members[0], members[1]],
+    };
+    let [writer, reader] = [members[2], cut_off[cut_off.len() - 1]].map(|it| world.connect_standalone(it));
+    time_of(&mut world, writer, &["SET k old"], 1);
+    time_of(&mut world, reader, &["GET k"], 1);
+    if matches!(minority, Minority::LeaderWithOldRequest) {
+        world.cluster.freeze(members[0], 2 * SECOND);
+    }
+    world.send(writer, "GET k");
+    world.run_for(SECOND / 100);
+    cut_off.iter().for_each(|index| world.cluster.cut_off(*index));
+    let count = 3 - world.replies(writer).len();
+    time_of(&mut world, writer, &["SET k new"], count);
+    world.send(reader, "GET k");
+    world.run_for(15 * SECOND);
+    match world.replies(reader)[1].as_str() {
+        "$3\r\nold\r\n" => true,
+        "closed" => false,
+        other => panic!("{minority:?}: {other}"),
+    }
+}
+
+#[test]
+fn a_minority_answers_no_read_unless_the_leader_counts_wrongly() {
+    for (minority, mistake) in [
+        (Minority::Leader, Some(Mistake::OwnRequestCounts)),
+        (Minority::LeaderAndLearner, Some(Mistake::LearnerRequestCounts)),
+        (Minority::LeaderWithOldRequest, None),
+        (Minority::TwoOfFive, None),
+    ] {
+        assert!(!is_read_stale(minority, None), "{minority:?}");
+        assert!(mistake.is_none() || is_read_stale(minority, mistake), "{mistake:?} is not found");
+    }
+}
+
+#[test]
+#[should_panic(expected = "has confirmed a read of term 1 after a later election")]
+fn an_old_request_that_confirms_the_leaders_own_reads_is_found() {
+    is_read_stale(Minority::LeaderWithOldRequest, Some(Mistake::RequestConfirmsOthers));
+}
