@@ -120,6 +120,11 @@ impl LogVersion {
         self >= Self::REDIS_8
     }
 
+    /// Whether `ONCE` remembers each token for five minutes, together with a hash of its command and keys.
+    pub(crate) fn has_lasting_tokens(self) -> bool {
+        self >= Self::REDIS_8
+    }
+
     /// Whether `EXPIRETIME` and `PEXPIRETIME` stop at the largest number instead of overflowing.
     pub(crate) fn has_capped_expiry_times(self) -> bool {
         self >= Self::OUTCOMES

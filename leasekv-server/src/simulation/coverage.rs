@@ -14,6 +14,10 @@ pub(crate) enum Case {
     KeyMemoryLimit,
     OutcomeLimit,
     RepeatedToken,
+    /// A retry has come after its reply was dropped.
+    TokenWithoutReply,
+    /// A token was sent with another key.
+    ReusedToken,
     Evalsha,
     Fcall,
     OutcomeOfSeveralParts,

@@ -120,7 +120,7 @@ fn owes_expiry(member: &Member, now: Time) -> bool {
         && !member.is_handing_over()
         && member.has_served_version()
         && member.stats().applied == consensus.log().last_index();
-    let Some(end_ms) = keyspace.next_expiry_ms().filter(|_| is_idle) else {
+    let Some(end_ms) = keyspace.next_cleanup_ms().filter(|_| is_idle) else {
         return false;
     };
     let due_ms = end_ms.max(keyspace.time_ms() + EXPIRY_INTERVAL_MS) + ROUNDING_MS;

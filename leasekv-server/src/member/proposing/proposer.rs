@@ -361,14 +361,14 @@ fn must_log_time(core: &Core) -> bool {
 }
 
 /// The time at which the leader must next append an entry, because keys expire only by the timestamps in log
-/// entries. `None` if no key has a TTL.
+/// entries. `None` if no key has a TTL. Old tokens of `ONCE` count as such keys.
 ///
 /// Normally this is when the next key is due. It is sooner if a peer may have restarted and has received no entry
 /// since. Such a peer does not know how old its stored entries are. If it were elected, it would have to estimate the
 /// time from wall clocks.
 fn next_timestamp_ms(core: &Core) -> Option<u64> {
     let keyspace = core.keyspace();
-    let next_end_ms = keyspace.next_expiry_ms()?;
+    let next_end_ms = keyspace.next_cleanup_ms()?;
     // One entry removes only a limited number of expired keys. If some remain, the next entry is due at once.
     if next_end_ms <= keyspace.time_ms() {
         return Some(next_end_ms);

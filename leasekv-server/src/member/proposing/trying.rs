@@ -25,7 +25,6 @@ use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
-use crate::redis::keyspace::can_redo;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::Mark;
 
@@ -40,11 +39,10 @@ pub(crate) struct Sources<'m> {
 }
 
 /// Whether a trial can redo the entries that are not applied yet, instead of waiting for them. They must be small and
-/// from this leader's term. None may be a configuration, a part of an outcome, a switch of the log version, or a write
-/// that cannot be undone.
+/// from this leader's term. None may be a configuration, a part of an outcome, or a switch of the log version.
 pub(super) fn can_redo_unapplied(core: &Core) -> bool {
     let entries = || core.consensus.log().entries_from(core.applied().next());
-    let is_plain = |batch: &Batch| batch.part().is_none() && batch.version().is_none() && can_redo(batch.writes());
+    let is_plain = |batch: &Batch| batch.part().is_none() && batch.version().is_none();
     let batches = || entries().filter_map(|entry| entry.command());
     entries().all(|entry| Some(entry.term) == core.leadership.term() && entry.command().is_some())
         && batches().map(|batch| batch.requests.len()).sum::<usize>() <= MAX_REDONE_BYTES.get()

@@ -34,13 +34,15 @@ mod size_tests;
 mod storage;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod token_tests;
 
 pub(crate) use clock::Clock;
 pub(crate) use commands::streams;
 pub(crate) use execution::padding_bytes;
 pub(crate) use execution::prefetch::PREFETCHED_REQUESTS;
 pub(crate) use execution::returns;
-pub(crate) use execution::savepoint::{any_write, can_redo};
+pub(crate) use execution::savepoint::any_write;
 pub(crate) use execution::sizes::Estimate;
 pub use execution::{outcome, trial, waiting};
 pub(crate) use frozen::Frozen;
@@ -73,6 +75,10 @@ const MAX_EXPIRED_IN_ALL: usize = 4000;
 /// `MEMORY USAGE`, and `HRANDFIELD` visits the whole hash. Freeing fields takes several times as long as freeing as
 /// many keys, unless all fields of the hash have expired.
 const MAX_EXPIRED_FIELDS: usize = 250;
+/// An entry forgets at most this many tokens of `ONCE`, besides a few for each token that it adds.
+const MAX_EXPIRED_TOKENS: usize = 4000;
+/// An idle leader appends an entry for old tokens only at multiples of this time. No client waits for that.
+const TOKEN_CLEANUP_INTERVAL_MS: u64 = 1000;
 /// The steps in which [`Keyspace::free_some`] and [`Frozen::free_some`] free garbage.
 const FREED_AT_ONCE: usize = 64;
 
@@ -144,6 +150,9 @@ impl Keyspace {
         self.writes_in_entry = 0;
         let (mut left, mut fields_left) = (MAX_EXPIRED_IN_ALL, MAX_EXPIRED_FIELDS);
         let version = clock.log_version();
+        if version.has_lasting_tokens() && !self.clock().log_version().has_lasting_tokens() {
+            self.replicated.tokens.note_upgrade(clock.ms());
+        }
         self.change(|keyspace| {
             for items in keyspace.replicated.databases.all_mut() {
                 items.clock = clock;
@@ -160,6 +169,7 @@ impl Keyspace {
                 keyspace.local.statistics.expired_fields.add(std::mem::take(&mut items.activity.expired_fields));
             }
         });
+        self.expire_tokens(MAX_EXPIRED_TOKENS);
         self.publish_events();
     }
 
@@ -195,7 +205,7 @@ impl Keyspace {
 
     /// Begins to defragment if the process, of which `resident_bytes` are in RAM, has become too large for the keys.
     pub(crate) fn note_resident_bytes(&mut self, resident_bytes: u64) {
-        self.local.reclaiming.note_sizes(resident_bytes, self.key_footprint());
+        self.local.reclaiming.note_sizes(resident_bytes, self.key_footprint() + self.token_memory());
     }
 
     /// Advances the keyspace's time to `at_ms`, unless it is already later. Also removes a limited number of expired
@@ -223,6 +233,18 @@ impl Keyspace {
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let expiries = self.replicated.databases.all().filter_map(|(_, items)| items.next_expiry_ms());
         expiries.min()
+    }
+
+    /// Like [`next_expiry_ms`](Self::next_expiry_ms), but also for the tokens of `ONCE`.
+    pub(crate) fn next_cleanup_ms(&self) -> Option<u64> {
+        let tokens = self.replicated.tokens.next_expiry_ms();
+        let tokens = tokens.and_then(|expiry_ms| expiry_ms.checked_next_multiple_of(TOKEN_CLEANUP_INTERVAL_MS));
+        self.next_expiry_ms().into_iter().chain(tokens).min()
+    }
+
+    /// The number of tokens that `ONCE` remembers.
+    pub(crate) fn token_count(&self) -> usize {
+        self.replicated.tokens.list().len()
     }
 
     /// The number of keys, including expired ones that are not removed yet.
@@ -253,9 +275,19 @@ impl Keyspace {
         self.replicated.databases.all().map(|(_, items)| items.size().footprint).sum()
     }
 
-    /// The size of the keys and their values that `--max-memory` limits. Tokens, scripts and libraries have limits of their
-    /// own. It is the nominal size as long as members may run a release whose collections take that much.
+    /// The memory that `--max-memory` limits. Scripts and libraries have limits of their own.
     pub(crate) fn used_memory(&self) -> usize {
+        self.key_memory() + self.token_memory()
+    }
+
+    /// The part of the [used memory](Self::used_memory) that is for tokens: what they take beyond 16 MiB.
+    pub(crate) fn token_memory(&self) -> usize {
+        self.replicated.tokens.excess_bytes()
+    }
+
+    /// The part that is for keys and their values. It is the nominal size as long as members may run a release whose
+    /// collections take that much.
+    fn key_memory(&self) -> usize {
         if self.clock().log_version().has_second_count() { self.key_footprint() } else { self.key_bytes() }
     }
 

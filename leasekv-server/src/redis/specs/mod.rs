@@ -120,8 +120,8 @@ const fn internal(name: &'static str, op: Op, arity: i8) -> Spec {
     derived(Spec { name, arity, version: OUTCOME_VERSION, ..special(op, Write) })
 }
 
-/// `!token TOKEN REPLY` stores the reply to a `ONCE` request.
-pub(super) static KEEP_TOKEN: Spec = internal("!token", KeepToken, 3);
+/// `!token TOKEN REPLY [FINGERPRINT]` stores the reply to a `ONCE` request. The fingerprint comes with log version 9.
+pub(super) static KEEP_TOKEN: Spec = internal("!token", KeepToken, -3);
 /// `!script ORIGIN TEXT` makes a script known to all members.
 pub(super) static KEEP_SCRIPT: Spec = internal("!script", KeepScript, 3);
 /// `!noscripts` makes all members forget all scripts.

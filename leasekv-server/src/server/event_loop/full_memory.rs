@@ -43,6 +43,12 @@ impl FullMemory {
             );
         }
         match self.advance(now, shared.statistics().refused_for_memory.take(), is_full) {
+            Some(Change::Began) if keyspace.token_memory() > 0 => warn!(
+                "refusing writes (OOM) that would exceed the leader's --max-memory; the keys take {} bytes, and the tokens of \
+                 ONCE {} for up to five minutes. Delete keys, or raise the limit",
+                used - keyspace.token_memory(),
+                keyspace.token_memory()
+            ),
             Some(Change::Began) => warn!(
                 "refusing writes (OOM) that would exceed the leader's --max-memory; the keys take {used} bytes. Delete \
                  keys, or raise the limit"

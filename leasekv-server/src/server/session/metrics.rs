@@ -309,7 +309,7 @@ impl Metrics {
             ("max_clients", "The value of --max-clients", self.max_clients as f64),
             ("client_buffer_bytes", "Memory for the buffers of clients", buffers as f64),
             ("keys", "Keys", member.keyspace().len() as f64),
-            ("keys_bytes", "Approximate memory for keys and values, which --max-memory limits", member.keyspace().used_memory() as f64),
+            ("keys_bytes", "Approximate memory for keys, values and tokens of ONCE beyond 16 MiB, which --max-memory limits", member.keyspace().used_memory() as f64),
             ("max_memory_bytes", "The value of --max-memory; 0 if there is no limit", member.max_memory.unwrap_or(0) as f64),
             ("resident_bytes", "The memory of the process that is in RAM", resident),
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | this one | the random clients, with their registers, lists and transactions |
 //! | `habits` | which of them take part in a run, and what they send |
-//! | `once_keys`, `locks`, `scripts`, `libraries`, `standalone` | their further requests, and the checks of those |
+//! | `once_keys`, `locks`, `scripts`, `libraries`, `retries`, `standalone` | their further requests, and the checks of those |
 //! | `twins` | compares pipelines with single requests |
 //! | `caches` | clients that cache values until they are invalidated |
 //! | `probes` | small clients that know exactly what must happen |
@@ -21,6 +21,7 @@ mod libraries;
 pub(super) mod locks;
 pub(super) mod once_keys;
 pub(super) mod probes;
+mod retries;
 pub(super) mod scripts;
 pub(super) mod standalone;
 mod transcript;

@@ -11,6 +11,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::connection::{Request, request};
 use super::libraries::{Libraries, Step};
+use super::retries::{Attempt, Retries, is_reply_gone};
 use super::{CLIENTS, Client, PendingRequest};
 use crate::redis::Keyspace;
 use crate::redis::script::sha1;
@@ -76,6 +77,7 @@ pub(crate) enum Expected {
     /// The reply to an `EXEC` that comes after a `WATCH` and a script.
     Exec,
     Library(Step),
+    Retry(Attempt),
 }
 
 /// A call of [`MARK`], which a client may repeat if it has a token.
@@ -95,6 +97,7 @@ pub(crate) struct Scripts {
     /// The texts that a leader has loaded.
     loaded: Vec<String>,
     libraries: Libraries,
+    retries: Retries,
     /// For each client, how many requests of its present sequence were served.
     served: [usize; CLIENTS],
 }
@@ -113,6 +116,10 @@ impl Scripts {
         if rng.random_bool(0.5) {
             let (request, step) = self.libraries.next_request(MARK, rng);
             client.add(request, PendingRequest::Script(Expected::Library(step)));
+        }
+        for _ in 0..rng.random_range(0..4) {
+            let (request, attempt) = self.retries.next_request(rng);
+            client.add(request, PendingRequest::Script(Expected::Retry(attempt)));
         }
         let token = format!("token{unique}");
         let requests = match rng.random_range(0..20) {
@@ -198,6 +205,7 @@ impl Scripts {
         match expected {
             Expected::Mark(number) => self.markings[*number].attempts -= 1,
             Expected::Library(step) => self.libraries.note_refusal(step),
+            Expected::Retry(attempt) => self.retries.note_refusal(*attempt),
             _ => {}
         }
     }
@@ -218,6 +226,7 @@ impl Scripts {
             _ => 0,
         };
         let is_right = match expected {
+            Expected::Mark(number) if is_reply_gone(reply) => self.markings[*number].attempts > 1,
             Expected::Mark(number) => {
                 let marking = &mut self.markings[*number];
                 if marking.reply.is_some() {
@@ -252,6 +261,7 @@ impl Scripts {
             }
             Expected::Exec => before != 2 || text == "*1\r\n+PONG\r\n",
             Expected::Library(step) => self.libraries.accept(step, reply),
+            Expected::Retry(attempt) => self.retries.accept(*attempt, reply, coverage),
         };
         match is_right {
             true => Ok(()),
@@ -297,6 +307,7 @@ impl Scripts {
         if !is_halved || added != pool.into_iter().chain(taken).collect() {
             return Err("the scripts have not moved what SPOP has removed".to_owned());
         }
+        self.retries.check(keyspace)?;
         self.libraries.check(keyspace)?;
         let is_lost = |text: &&String| keyspace.script_text(&sha1(text.as_bytes())).is_none();
         match self.loaded.iter().find(is_lost) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::request;
+use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::world::{Plan, World};
 
 const TTL: Duration = Duration::from_secs(60);
@@ -190,4 +191,24 @@ fn keys_do_not_expire_early_at_a_member_that_has_only_a_snapshot() {
         fail_over(&mut world, leader, spare, end) == follower
     };
     assert!((0..5).filter(|seed| is_elected(*seed)).count() > 0);
+}
+
+#[test]
+fn an_idle_cluster_frees_tokens_after_five_minutes_even_if_its_leader_fails() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let client = world.connect(leader);
+    // The last two replies do not fit into 16 MiB together.
+    let lines = ["SETRANGE k 9000000 x", "CLIENT REPLY OFF", "ONCE a GETEX k", "ONCE b GETEX k", "CLIENT REPLY ON"];
+    let sent_at = world.cluster.now;
+    lines.into_iter().for_each(|line| world.send(client, line));
+    world.await_replies(2);
+    let answered_at = world.cluster.now;
+    world.run_for(SECOND);
+    world.cluster.crash_for(leader, 5 * SECOND);
+    let counts = |world: &World| [0, 1, 2].map(|index| world.cluster.member(index).keyspace().token_count());
+    world.run_until(sent_at + 298 * SECOND);
+    assert_eq!(counts(&world), [2; 3]);
+    world.run_until(answered_at + 304 * SECOND);
+    assert_eq!(counts(&world), [1; 3]);
 }

@@ -8,6 +8,7 @@ mod expensive_requests;
 mod functions;
 mod monitor;
 mod notifications;
+mod once;
 mod pubsub;
 mod recorded_replies;
 mod scripts;

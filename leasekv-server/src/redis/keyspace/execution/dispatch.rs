@@ -11,14 +11,14 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::{copying, expiry, field_ttls, scans};
-use crate::redis::keyspace::limits::{CommandResult, MAX_TOKEN_BYTES, MAX_VALUE_BYTES, TOO_LONG};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, TOO_LONG};
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
 use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::keyspace::storage::{events, watched};
 use crate::redis::op::{Op, handler_ops, internal_ops, mixed_ops, read_ops, server_ops, write_ops};
-use crate::redis::reply::{Protocol, Reply};
+use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::rights::Requester;
 use crate::redis::rng::Rng;
@@ -28,9 +28,6 @@ use crate::redis::transaction::commands;
 
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const MAX_EXPIRED_PER_WRITE: usize = 2;
-
-/// The words of a request, or some of them.
-type Words<'a> = &'a [&'a [u8]];
 
 impl Keyspace {
     /// Runs a command from a log entry. All members get the same result, because it depends only on the keyspace and
@@ -100,16 +97,14 @@ impl Keyspace {
                 }
                 Err(error) => reply.error(&error),
             },
-            (Op::KeepToken, [_, token, reply]) if self.replicated.tokens.reply(token).is_none() => {
-                self.replicated.tokens.add(token, reply);
-            }
+            (Op::KeepToken, _) => self.keep_logged_token(args),
             (Op::KeepScript, [_, origin, text]) => {
                 if let Some(origin) = Origin::from_name(origin) {
                     self.replicated.scripts.add(text, origin);
                 }
             }
-            // The words are malformed, or the token is known.
-            (Op::SetEvents | Op::KeepToken | Op::KeepScript, _) => {}
+            // The words are malformed.
+            (Op::SetEvents | Op::KeepScript, _) => {}
             (Op::ForgetScripts, _) => {
                 self.replicated.scripts = KnownScripts::default();
                 self.script_cache().clear();
@@ -123,7 +118,13 @@ impl Keyspace {
         }
     }
 
-    fn run_write(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
+    pub(super) fn run_write(
+        &mut self,
+        database: usize,
+        spec: &Spec,
+        args: &[&[u8]],
+        reply: &mut Reply,
+    ) -> CommandResult {
         spec.check_arity(args)?;
         if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
             return Err(TOO_LONG);
@@ -172,55 +173,6 @@ impl Keyspace {
         databases.all_mut().filter(|items| is_all && items.len() > 0).for_each(Items::clear);
         let keys = before - databases.len();
         self.note_flush(Flush { database: (!is_all).then_some(database), keys });
-        Ok(())
-    }
-
-    /// Checks `ONCE token command …`, and returns its token, its command, and the words of that command.
-    pub(super) fn parse_once<'a>(&self, args: Words<'a>) -> Result<(&'a [u8], &'static Spec, Words<'a>), Error> {
-        let [_, token, args @ ..] = args else {
-            return Err(Error::wrong_arity("once"));
-        };
-        if args.is_empty() {
-            return Err(Error::wrong_arity("once"));
-        }
-        if token.len() > MAX_TOKEN_BYTES {
-            return Err(Error::new(format!("ERR the token has more than {MAX_TOKEN_BYTES} bytes")));
-        }
-        let spec = look_up(args)?;
-        // Reject a command that is newer than the cluster's log format. Some members may still run a release without
-        // that command, and their data would diverge from ours.
-        if !spec.exists_in(self.clock().log_version()) {
-            return Err(spec.too_new_error());
-        }
-        if spec.kind != Kind::Write || spec.op == Op::Once {
-            return Err(Error::new(format!("ERR ONCE runs writes, and '{}' is none", spec.name)));
-        }
-        Ok((token, spec, args))
-    }
-
-    /// `ONCE token command …`: runs a write, unless a write with the same token was run before. In that case it
-    /// repeats the earlier reply.
-    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-        let (token, spec, args) = self.parse_once(args)?;
-        if let Some(answered) = self.replicated.tokens.reply(token) {
-            reply.replay(answered);
-            return Ok(());
-        }
-        // `ONCE token EVALSHA …` fails with `NOSCRIPT`, and the client retries with `ONCE token EVAL …`. Do not record
-        // the token, or that retry would be taken for a duplicate.
-        if matches!(spec.op, Op::Evalsha | Op::Fcall) {
-            return Err(NO_SCRIPT);
-        }
-        let mut bytes = Vec::new();
-        let run = |reply: &mut Reply| self.run_write(database, spec, args, reply);
-        let mut first = match spec.needs_types_version() {
-            true => Reply::for_storage(&mut bytes),
-            false => Reply::new(Protocol::Resp3, &mut bytes),
-        };
-        run_or_reply_error(run, &mut first);
-        self.hide_subscriber_count(spec, 0, &mut first);
-        self.replicated.tokens.add(token, &bytes);
-        reply.replay(&bytes);
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `dispatch` | runs one read or write |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
+//! | `once` | runs a write at most once for a token |
 //! | `functions` | loads, lists and deletes libraries of functions |
 //! | `old_scripts` | runs scripts as log versions up to 4 do |
 //! | [`trial`] | runs requests before they are logged, and undoes them |
@@ -21,6 +22,7 @@ mod dispatch;
 mod function_tests;
 mod functions;
 mod old_scripts;
+mod once;
 pub mod outcome;
 pub(super) mod prefetch;
 pub(crate) mod returns;

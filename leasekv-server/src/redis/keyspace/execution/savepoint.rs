@@ -7,6 +7,7 @@ use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::events::Setting;
 use crate::redis::keyspace::storage::known_scripts::KnownScripts;
 use crate::redis::keyspace::storage::libraries::Libraries;
+use crate::redis::keyspace::storage::tokens::Bounds;
 use crate::redis::op::{Op, handler_ops, read_ops, server_ops};
 use crate::redis::packed::{Args, unpack_with};
 use crate::redis::reply::{Protocol, Reply};
@@ -18,7 +19,7 @@ pub(super) struct Savepoint {
     clock: Clock,
     event_setting: Setting,
     writes_in_entry: u64,
-    tokens: usize,
+    tokens: Bounds,
     scripts: KnownScripts,
     libraries: Libraries,
     #[cfg(test)]
@@ -38,18 +39,13 @@ pub(crate) fn any_write(mut writes: &[u8], mut is_found: impl FnMut(&'static Spe
     false
 }
 
-/// Whether a trial can run on top of these logged writes. A `ONCE` may evict older tokens, which cannot be undone.
-pub(crate) fn can_redo(writes: &[u8]) -> bool {
-    !any_write(writes, |spec, _| spec.op == Op::Once)
-}
-
 impl Keyspace {
     pub(super) fn save(&mut self) -> Savepoint {
         // Without `..`, so that a new field does not compile until it is saved. Only applying an entry changes `parts`.
         let Replicated { databases, tokens, scripts, libraries, parts: _ } = &mut self.replicated;
         databases.begin_journal();
         Savepoint {
-            tokens: tokens.all().len(),
+            tokens: tokens.bounds(),
             scripts: scripts.clone(),
             libraries: libraries.clone(),
             clock: self.clock(),
@@ -68,7 +64,7 @@ impl Keyspace {
             items.activity.changed.clear();
         }
         self.writes_in_entry = savepoint.writes_in_entry;
-        self.replicated.tokens.truncate(savepoint.tokens);
+        self.replicated.tokens.restore(savepoint.tokens);
         self.replicated.scripts = savepoint.scripts;
         self.replicated.libraries = savepoint.libraries;
         #[cfg(test)]
@@ -100,7 +96,7 @@ impl Keyspace {
         chunk
     }
 
-    /// Changes the replicated state as applying an entry with `clock` and `writes` will, provided that [`can_redo`].
+    /// Changes the replicated state as applying an entry with `clock` and `writes` will.
     ///
     /// A savepoint must be open. Nobody notices the changes: a journal turns off notifications, invalidations and
     /// statistics, and the writes with other effects at this member are run without those.
@@ -117,7 +113,7 @@ impl Keyspace {
 
     /// The `match` has no `_`, so a new write does not compile until it is clear what running it twice does.
     fn redo_write(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
-        let (database, args) = split_prefix(prefixed);
+        let database = split_prefix(prefixed).0;
         match spec.op {
             // A handler reaches only its database, which has a journal.
             handler_ops!() | Op::Container
@@ -126,6 +122,8 @@ impl Keyspace {
             | Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat
             // The savepoint has what these change, if anything.
             | Op::KeepScript | Op::KeepLibrary | Op::ForgetLibraries | Op::SetEvents | Op::MarkPlace | Op::MarkReply
+            // It has the tokens, too. A `ONCE` that publishes is not logged as such, because it needs a trial.
+            | Op::Once | Op::KeepToken
             // A log with trials has the outcomes of these instead.
             | Op::Eval | Op::Evalsha | Op::Fcall | Op::Script
             | Op::Function | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad => {
@@ -135,15 +133,6 @@ impl Keyspace {
             Op::Publish | Op::Spublish => self.begin_write(database),
             // This member's cache of scripts stays until then.
             Op::ForgetScripts => self.replicated.scripts = KnownScripts::default(),
-            // Unlike `add`, `push` evicts no older token.
-            Op::KeepToken => {
-                if let [_, token, stored] = args
-                    && self.replicated.tokens.reply(token).is_none()
-                {
-                    self.replicated.tokens.push(token, stored);
-                }
-            }
-            Op::Once => unreachable!("`can_redo` rejects the writes that cannot be undone"),
             read_ops!() | server_ops!() => unreachable!("`find_write` finds only writes"),
         }
     }

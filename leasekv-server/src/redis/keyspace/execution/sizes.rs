@@ -111,9 +111,9 @@ impl Keyspace {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
         if let (Op::Once, [_, token, ..]) = (spec.op, args)
-            && let Some(answered) = self.replicated.tokens.reply(token)
+            && let Some(first) = self.replicated.tokens.find(token)
         {
-            return answered.len();
+            return first.reply.map_or(0, <[u8]>::len);
         }
         let (spec, args) = spec.inner(args);
         // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each

@@ -18,6 +18,7 @@
 use std::sync::Arc;
 
 use super::dispatch::run_or_reply_error;
+use super::once::Once;
 use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::savepoint::Savepoint;
 use super::scripts::{Host, Program, run_program};
@@ -81,7 +82,7 @@ impl Keyspace {
     /// Runs a request under the limits, and keeps its changes. This is for a keyspace that has no log.
     pub(super) fn run_unlogged(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         Trial::new(self, PART_BYTES).request(spec, args, reply);
-        self.replicated.tokens.evict();
+        self.expire_tokens(0);
     }
 }
 
@@ -90,9 +91,11 @@ impl Keyspace {
 struct Usage {
     /// The memory of all keys before the request.
     key_bytes_before: usize,
-    /// [`Keyspace::used_memory`] before the request.
+    /// [`Keyspace::key_memory`] before the request.
     memory_before: usize,
-    /// The same, with tokens and scripts.
+    /// [`Keyspace::token_memory`] before the request. Its own tokens must not make it fail.
+    token_memory: usize,
+    /// [`Keyspace::bytes`] before the request.
     bytes_before: usize,
     /// The length of the outcome before the request.
     outcome_before: usize,
@@ -282,7 +285,8 @@ impl Trial<'_> {
         }
         self.usage = Usage {
             key_bytes_before: self.keyspace.key_bytes(),
-            memory_before: self.keyspace.used_memory(),
+            memory_before: self.keyspace.key_memory(),
+            token_memory: self.keyspace.token_memory(),
             bytes_before: self.keyspace.bytes(),
             outcome_before: self.outcome.len(),
             ..Usage::default()
@@ -352,13 +356,14 @@ impl Trial<'_> {
         if !room.fits(logged, sizes, usage.has_added && added > 0) {
             return Some(Limit::Disk);
         }
-        let (max, used) = (self.keyspace.local.limits.max_memory?, self.keyspace.used_memory());
+        let (max, used) = (self.keyspace.local.limits.max_memory?, self.keyspace.key_memory());
         let added = used.saturating_sub(usage.memory_before);
         // Emptying a full queue takes a little memory first: to move a job, or to note its delivery.
         let may_exceed = !usage.has_added || usage.has_freed && added <= MOVING_BYTES;
         let ceiling = match may_exceed {
+            // Tokens do not count here: no client can free them, and emptying the queue may add more.
             true => max.saturating_add(max.max(MAX_VALUE_BYTES)),
-            false => max,
+            false => max.saturating_sub(usage.token_memory),
         };
         (added > 0 && used > ceiling).then_some(Limit::KeyMemory)
     }
@@ -485,11 +490,9 @@ impl Trial<'_> {
     }
 
     fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-        let (token, spec, args) = self.keyspace.parse_once(args)?;
-        if let Some(answered) = self.keyspace.replicated.tokens.reply(token) {
-            reply.replay(answered);
+        let Some(Once { token, spec, args, fingerprint }) = self.keyspace.begin_once(database, args, reply)? else {
             return Ok(());
-        }
+        };
         // After `NOSCRIPT`, the client sends the text with the same token. That must not count as a repetition.
         // Nor must an `FCALL` after the client has loaded a missing function.
         if matches!(spec.op, Op::Evalsha | Op::Fcall) {
@@ -501,9 +504,12 @@ impl Trial<'_> {
         let args = with_prefix(database, args);
         self.run(spec, &args, &mut first);
         reply.guard = first.guard.take();
-        let kept = tokens::storable(&bytes);
-        self.outcome.push(&[KEEP_TOKEN.name.as_bytes(), token, kept]);
-        self.keyspace.replicated.tokens.push(token, kept);
+        let (name, kept) = (KEEP_TOKEN.name.as_bytes(), tokens::storable(&bytes));
+        match fingerprint {
+            Some(fingerprint) => self.outcome.push(&[name, token, kept, &fingerprint.encode()]),
+            None => self.outcome.push(&[name, token, kept]),
+        }
+        self.keyspace.keep_token(token, fingerprint, kept);
         reply.replay(&bytes);
         Ok(())
     }

@@ -4,7 +4,6 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::outcome::PART_BYTES;
-use super::savepoint::can_redo;
 use super::trial::Trial;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
@@ -52,7 +51,7 @@ pub(in crate::redis::keyspace) fn commit(keyspace: &mut Keyspace, run: impl FnOn
 }
 
 /// Commits one request. Returns the beginning of its reply, with spaces in place of line ends.
-pub(super) fn submit(keyspace: &mut Keyspace, args: &[&[u8]]) -> String {
+pub(in crate::redis::keyspace) fn submit(keyspace: &mut Keyspace, args: &[&[u8]]) -> String {
     let mut bytes = Vec::new();
     commit(keyspace, |trial| trial.request(spec_of(args), args, &mut Reply::new(Protocol::Resp2, &mut bytes)));
     bytes.truncate(200);
@@ -353,21 +352,20 @@ fn a_trial_sees_the_entries_in_flight_each_at_its_own_time_and_undoes_them() {
     let mut keyspace = Keyspace::latest(1);
     run(&mut keyspace, "set old v");
     run(&mut keyspace, "once known incr n");
-    let cases: [(&[&[&str]], &str, &str); 8] = [
+    let cases: [(&[&[&str]], &str, &str); 9] = [
         (&[&["incr n", "incr n"], &["incr n"]], "get n", "$1 4"),
         (&[&["#3 set k v px 100"], &[]], "#3 pttl k", ":80"),
         (&[&["pexpire old 5"], &["setnx old w"]], "get old", "$1 w"),
         (&[&["move old 3"]], "#3 get old", "$1 v"),
         (&[&["flushall"]], "dbsize", ":0"),
         (&[&["!token new :7\r\n"]], "once new incr n", ":7"),
+        (&[&["once new incr n", "incr n"]], "once new incr n", ":2"),
         (&[&["!token known :7\r\n"]], "once known incr n", ":1"),
         (&[&["watch old 12345678", "set old w"]], "get old", "$1 w"),
     ];
     for (in_flight, line, reply) in cases {
         assert_eq!(try_after(&mut keyspace, in_flight, &[line]), reply, "{in_flight:?}");
     }
-    assert!(can_redo(&packed(&["set once v", "!token t :1\r\n"])));
-    assert!(!can_redo(&packed(&["set k v", "#3 once t incr n"])));
 }
 
 #[test]

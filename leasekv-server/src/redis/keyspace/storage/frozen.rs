@@ -25,12 +25,11 @@
 //! - From version 2 on, the header also holds the version and the leader's Unix time.
 //! - From version 3 on, a large collection is split into consecutive records with the same key.
 //! - From version 5 on, there are scripts, parts and the setting, and the header ends with the cluster's logged ID.
+//! - From version 9 on, a token's record ends with its time and its fingerprint. A token that is not
+//!   [recent](super::tokens) has an empty string and its ID in place of its text, and a long reply is empty.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
 //! keys win any name collision when a backup is restored into a store with only one database.
-
-use std::collections::VecDeque;
-use std::sync::Arc;
 
 use super::Replicated;
 use super::clock::{Clock, unknown_version};
@@ -40,11 +39,11 @@ use super::item::{Item, Value};
 use super::items::Items;
 use super::known_scripts::{KnownScripts, Origin};
 use super::libraries::Libraries;
-use super::tokens::StoredReply;
+use super::tokens::{TokenList, Tokens};
 use crate::redis::LogVersion;
 use crate::redis::database::{DATABASES, split_prefix, with_prefix};
 use crate::redis::keyspace::FREED_AT_ONCE;
-use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
+use crate::redis::keyspace::limits::MAX_VALUE_BYTES;
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::keyspace::reclaiming::Owner;
 use crate::redis::packed::{pack, unpack};
@@ -64,7 +63,7 @@ const ITEM_BYTES: usize = 64 << 10;
 pub struct Frozen {
     clock: Clock,
     seed: u64,
-    tokens: VecDeque<Arc<StoredReply>>,
+    tokens: TokenList,
     /// The databases that are not empty, with their numbers, in the order of the snapshot: the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
     /// The watches on keys that are still unchanged, as (database, key hash, ID of the `WATCH` request).
@@ -96,7 +95,7 @@ impl Frozen {
         Frozen {
             clock: databases.clock(),
             seed: databases.seed(),
-            tokens: state.tokens.all().clone(),
+            tokens: state.tokens.list().clone(),
             scripts: state.scripts.clone(),
             libraries: state.libraries.clone(),
             parts: state.parts.clone(),
@@ -156,9 +155,7 @@ impl Frozen {
             };
         }
         let first = start.saturating_sub(1) as usize;
-        let has_room =
-            (self.tokens.iter().skip(first)).all(|answered| add(&[b"o", &answered.token, &answered.reply], None));
-        if has_room {
+        if self.tokens.encode(first, self.clock, |args| add(args, None)) {
             let mut skipped = (start as usize).saturating_sub(tokens);
             let has_room = self.databases.iter().all(|(database, keys)| {
                 let first = skipped.min(keys.len());
@@ -203,7 +200,10 @@ impl Frozen {
     /// Frees a batch of this snapshot's keys, and returns whether any are left. Call it repeatedly to discard a large
     /// snapshot without a long pause. After the first call, no other method may be used.
     pub(crate) fn free_some(&mut self) -> bool {
-        let free = || drop(self.databases.pop_if(|(_, keys)| !keys.free_some(LEAVES_FREED_PER_STEP)));
+        let free = || {
+            self.tokens = TokenList::default();
+            drop(self.databases.pop_if(|(_, keys)| !keys.free_some(LEAVES_FREED_PER_STEP)));
+        };
         self.garbage.append(Garbage::collect(free).1);
         self.garbage.free_some(FREED_AT_ONCE);
         !(self.databases.is_empty() && self.garbage.is_empty())
@@ -257,21 +257,19 @@ pub(in crate::redis::keyspace) fn load_chunk(packed: &[u8], state: &mut Replicat
         let (database, args) = split_prefix(&args);
         let is_empty = database == 0 && databases.len() == 0;
         match *args {
-            [b"t", time_ms, seed, ref version_fields @ ..] if is_empty && tokens.all().is_empty() => {
+            [b"t", time_ms, seed, ref version_fields @ ..] if is_empty && tokens.list().len() == 0 => {
                 let mut clock = Clock::default();
                 clock.advance_to(number(time_ms).ok_or("a time that is not eight bytes long")?);
                 if !version_fields.is_empty() {
                     set_version(&mut clock, version_fields)?;
                 }
                 let seed = number(seed).ok_or("a seed that is not eight bytes long")?;
-                *databases = Databases::new(seed);
+                (*databases, *tokens) = (Databases::new(seed), Tokens::new(seed));
                 databases.get_mut(0).clock = clock;
             }
-            [b"o", token, reply] if is_empty => {
-                if token.len() > MAX_TOKEN_BYTES || tokens.reply(token).is_some() {
-                    return Err(format!("a token that is too long or duplicated: {}", quoted(token)));
-                }
-                tokens.add(token, reply);
+            [b"o", token, ..] if is_empty => {
+                let loaded = tokens.load(&args[1..], databases.clock());
+                loaded.ok_or_else(|| format!("a token that is invalid, too long or duplicated: {}", quoted(token)))?;
             }
             [b"s", expiry, key, value] => {
                 let items = databases.get_mut(database);

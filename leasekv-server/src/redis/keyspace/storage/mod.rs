@@ -50,7 +50,7 @@ impl Replicated {
     pub(super) fn new(seed: u64) -> Replicated {
         Replicated {
             databases: Databases::new(seed),
-            tokens: Tokens::default(),
+            tokens: Tokens::new(seed),
             scripts: KnownScripts::default(),
             libraries: Libraries::default(),
             parts: Vec::new(),

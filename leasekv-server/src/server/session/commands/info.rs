@@ -136,6 +136,8 @@ fn memory(shared: &Shared, to: &mut Lines) {
     to.add_bytes("used_memory_rss", machine::resident_bytes().unwrap_or(0));
     to.add_bytes("used_memory_peak", shared.metrics.peak_bytes.get().max(used) as u64);
     to.add("used_memory_dataset", used);
+    to.add("used_memory_tokens", shared.keyspace().token_memory());
+    to.add("once_tokens", shared.keyspace().token_count());
     machine::total_bytes().into_iter().for_each(|bytes| to.add_bytes("total_system_memory", bytes));
     to.add_bytes("maxmemory", shared.settings.max_memory.unwrap_or(0) as u64);
     to.add("maxmemory_policy", "noeviction");
