@@ -4,7 +4,7 @@ use super::errors::Error;
 use super::glob::matches;
 use super::op::Op;
 use super::reply::Reply;
-use super::specs::SPECS;
+use super::specs::{Group, SPECS};
 use super::table::{Spec, find, look_up};
 
 /// Answers COMMAND or a subcommand such as COMMAND INFO, or any command's HELP. `spec` says which one was requested.
@@ -117,7 +117,7 @@ fn movable_key_specs(spec: &Spec, reply: &mut Reply) {
         Some(at) => write_key_spec(
             flags,
             ("index", at as i8),
-            ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+            ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", spec.movable_key_step().cast_signed())]),
             reply,
         ),
         // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`, so clients must search for the word STREAMS.
@@ -237,5 +237,10 @@ fn keys<'a>(args: &'a [&'a [u8]]) -> Result<Vec<&'a [u8]>, Error> {
         return Err(error("ERR The command has no key arguments"));
     }
     look_up(args).map_err(|_| error("ERR Invalid number of arguments specified for command"))?;
-    Ok(spec.keys(args).collect())
+    let keys = Vec::from_iter(spec.keys(args));
+    // Only a script may have no keys.
+    match keys.is_empty() && spec.has_movable_keys() && spec.properties.group != Group::Scripting {
+        true => Err(error("ERR Invalid arguments specified for command")),
+        false => Ok(keys),
+    }
 }

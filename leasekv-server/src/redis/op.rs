@@ -22,8 +22,9 @@ macro_rules! ops {
 ops! {
     // The row's handler runs these reads and writes.
     handler_ops {
-        Append, Bitfield, Bitop, Dbsize, Delifeq, Get, Getdel, Getex, Getrange, Getset, Hgetex, Keys, Lrange, Mget,
-        Pfadd, Pfcount, Rename, Renamenx, Rpush, Scan, Set, Setbit, Setrange, Smove, Spop, Substr, Xadd, Xnack, Xtrim,
+        Append, Bitfield, Bitop, Dbsize, Delex, Delifeq, Digest, Get, Getdel, Getex, Getrange, Getset, Hgetex, Increx,
+        Keys, Lrange, Mget, Msetex, Pfadd, Pfcount, Rename, Renamenx, Rpush, Scan, Set, Setbit, Setrange, Smove, Spop,
+        Substr, Xadd, Xnack, Xtrim,
         /// A command that no other code needs to recognise.
         Plain,
         /// A read of only the fields that follow its key, such as HGET.

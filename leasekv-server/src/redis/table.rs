@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use super::database::split_prefix;
 use super::errors::Error;
+use super::keyspace::commands::comparing::Comparison;
 use super::keyspace::commands::expiry::FarExpiry;
 use super::keyspace::commands::{bitmaps, field_ttls, sorting};
 use super::keyspace::streams::reading::XreadArgs;
@@ -230,10 +231,17 @@ impl Spec {
             _ => args.get(first as usize..end),
         };
         let keys = keys.unwrap_or_default().iter().copied();
-        keys.step_by(step.max(1) as usize).chain(spec.movable_keys(args).unwrap_or_default().iter().copied())
+        let movable = spec.movable_keys(args).unwrap_or_default().iter().copied();
+        keys.step_by(step.max(1) as usize).chain(movable.step_by(spec.movable_key_step().into()))
     }
 
-    /// Returns the keys of a command like EVAL or XREAD, where the keys' positions depend on other arguments.
+    /// The distance between two [movable keys](Self::has_movable_keys).
+    pub(super) fn movable_key_step(&self) -> u8 {
+        if self.op == Op::Msetex { 2 } else { 1 }
+    }
+
+    /// Returns the words from the first to the last key of a command like EVAL or XREAD, where the keys' positions depend on
+    /// other arguments.
     fn movable_keys<'a>(&self, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
         if (self.op, self.kind) == (Op::Sort, Kind::Write) {
             return sorting::destination(args);
@@ -245,14 +253,18 @@ impl Spec {
             return XreadArgs::parse(args).ok().map(|reading| reading.keys);
         };
         let count = usize::try_from(integer(args.get(at)?)?).ok()?;
-        args[at + 1..].get(..count)
+        args[at + 1..].get(..=count.checked_sub(1)?.checked_mul(self.movable_key_step().into())?)
     }
 
     /// Whether the reply to this write may contain stored values, and so may be much longer than the request.
+    ///
+    /// A value whose digest is compared counts as returned, so that a pipeline hashes no more at once than it could read.
     pub(crate) fn returns_values(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(args);
+        let compares_digests = |word: &&[u8]| Comparison::named(word).is_some_and(|it| it.is_of_digests);
         match spec.op {
-            Op::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get")),
+            Op::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get") || compares_digests(it)),
+            Op::Delex => args.get(2).is_some_and(compares_digests),
             Op::Getdel | Op::Getex | Op::Getset => true,
             Op::Exec | Op::Eval | Op::Evalsha | Op::Fcall => true,
             _ => spec.needs_types_version() && !spec.returns_only_numbers(),
@@ -261,7 +273,8 @@ impl Spec {
 
     /// Whether the reply is short although the command accesses whole values.
     pub(super) fn returns_only_numbers(&self) -> bool {
-        matches!(self.properties.group, Group::Bitmap | Group::HyperLogLog) || matches!(self.op, Op::Copy | Op::Move)
+        matches!(self.properties.group, Group::Bitmap | Group::HyperLogLog)
+            || matches!(self.op, Op::Copy | Op::Digest | Op::Increx | Op::Move | Op::Msetex)
     }
 
     /// Whether this is a blocking command, such as BLPOP.
@@ -335,7 +348,9 @@ impl Spec {
             Op::Pfadd => args.len() > MAX_UNTRIED_WORDS,
             Op::Pfcount => args.len() > 2,
             // Only a trial can shorten such a time.
-            Op::Set | Op::Getex | Op::Expireat | Op::Pexpireat => FarExpiry::of(spec, args).is_some(),
+            Op::Set | Op::Getex | Op::Increx | Op::Msetex | Op::Expireat | Op::Pexpireat => {
+                FarExpiry::of(spec, args).is_some()
+            }
             Op::Hgetex => field_ttls::may_repeat_values(args),
             // Each new pending entry counts with the name of its group.
             Op::Xnack => args.iter().skip(4).any(|word| word.eq_ignore_ascii_case(b"force")),
@@ -460,6 +475,7 @@ mod tests {
         };
         assert_eq!(keys("get a"), "a");
         assert_eq!(keys("mset a 1 b 2"), "a b");
+        assert_eq!(keys("once t msetex 2 a 1 b 2 ex 3"), "a b");
         assert_eq!(keys("del a b c"), "a b c");
         assert_eq!(keys("once t mset a 1 b 2"), "a b");
         assert_eq!(keys("eval x 2 a b c"), "a b");

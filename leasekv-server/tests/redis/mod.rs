@@ -13,8 +13,9 @@
 //! | queuing `HELLO` or a subscription after `MULTI` | supported | an error |
 //! | `SELECT` of a missing database in a transaction | an error in the reply to `EXEC` | no command is run |
 //! | `SET … IFEQ`, `ONCE` | unknown to version 7.0 | supported |
+//! | `SET … IFDEQ x GET`, with a digest of the wrong length | two replies: the value and an error | only the error |
 //! | a zero byte in an option (`ex\0y`) | ends the option | is a part of the option |
-//! | `INCRBYFLOAT` with hexadecimal numbers, more than 400 characters, or 2^1024 and more | supported | an error |
+//! | `INCRBYFLOAT` or `INCREX` with hexadecimal numbers, more than 400 characters, or 2^1024 and more | supported | an error |
 //! | `SET` with an expiry time in the past | DBSIZE counts the key for a while | counts it too, for a different time |
 //! | KEYS, SCAN | keys in the order of Redis' hash table | another order, and other cursors |
 //! | SCAN with an empty or negative cursor | accepted | an error |

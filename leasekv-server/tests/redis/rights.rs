@@ -24,9 +24,16 @@ const FORMS: &str = "set K K, set K K get, set K get, set K K nx GET, bitfield K
     xreadgroup group streams K noack streams K >";
 
 /// The commands that Redis 7.4 lacks: a request, rights that suffice, and rights that do not.
-const OWN_CASES: [(&str, &str, &[&str]); 14] = [
+const OWN_CASES: [(&str, &str, &[&str]); 21] = [
     ("delifeq a v", "~a +@string", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
     ("set a v ifeq w", "~a +set", &["%W~a +@all"]),
+    ("set a v ifdne w", "~a +set", &["%W~a +@all"]),
+    ("delex a", "%W~a +@string", &["%R~a +@all", "~a +@read", "~a +@all -delex"]),
+    ("delex a ifne v", "~a +delex", &["%R~a +@all", "%W~a +@all"]),
+    ("digest a", "%R~a +@read", &["%W~a +@all", "~a +@write"]),
+    ("increx a", "~a +@string", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
+    ("msetex 2 a v b w ex 9", "%W~a %W~b +@string", &["~a ~v +@all", "%R~* +@all", "~* +@fast"]),
+    ("once t msetex 1 a v", "%W~a +once +msetex", &["~1 ~v +@all"]),
     ("hgetdel a fields 1 f", "~a +@hash", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
     ("hgetex a ex 9 fields 1 f", "~a +@hash", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
     ("hsetex a fields 1 f v", "%W~a +@hash", &["%R~a +@all", "~a +@read"]),

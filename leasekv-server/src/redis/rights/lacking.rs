@@ -10,10 +10,10 @@ const COMMANDS: &str = "\
     cluster|flushslot cluster|flushslots cluster|forget cluster|getkeysinslot cluster|getslotmigrations \
     cluster|links cluster|meet cluster|migrateslots cluster|migration cluster|myshardid cluster|replicas \
     cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves \
-    cluster|slot-stats cluster|syncslots commandlog command|getkeysandflags config|rewrite debug delex digest dump \
+    cluster|slot-stats cluster|syncslots commandlog command|getkeysandflags config|rewrite debug dump \
     failover function|dump function|restore geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-    georadiusbymember_ro geosearch geosearchstore hotkeys increx lastsave lcs lolwut memory|doctor \
-    memory|malloc-stats memory|purge memory|stats migrate module msetex pfdebug pfselftest psync replconf replicaof \
+    georadiusbymember_ro geosearch geosearchstore hotkeys lastsave lcs lolwut memory|doctor \
+    memory|malloc-stats memory|purge memory|stats migrate module pfdebug pfselftest psync replconf replicaof \
     restore restore-asking save script|debug script|show sentinel|config sentinel|debug \
     sentinel|flushconfig sentinel|info-cache sentinel|is-master-down-by-addr sentinel|monitor sentinel|myid \
     sentinel|pending-scripts sentinel|remove sentinel|reset sentinel|set sentinel|simulate-failure slaveof swapdb \

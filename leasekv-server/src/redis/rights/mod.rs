@@ -20,6 +20,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::glob;
+use super::keyspace::commands::comparing::Comparison;
 use super::keyspace::commands::sorting;
 use super::op::Op;
 use super::table::{Spec, look_up};
@@ -145,14 +146,16 @@ impl Rights {
 
 /// What a command needs of its first key, and of its later ones.
 fn needed_access(spec: &Spec, args: &[&[u8]]) -> [Access; 2] {
-    let has_option = |first: usize, options: [&str; 2]| {
+    let has_option = |first: usize, options: &[&str]| {
         args.iter().skip(first).any(|word| options.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes())))
     };
+    // The reply to a comparison confirms a guess of the value.
+    let compares = |first: usize| args.iter().skip(first).any(|word| Comparison::named(word).is_some());
     match spec.op {
-        Op::Set if !has_option(3, ["get", "ifeq"]) => [Access::WRITE; 2],
-        Op::Bitfield if !has_option(2, ["set", "incrby"]) => [Access::READ; 2],
+        Op::Set if !has_option(3, &["get"]) && !compares(3) => [Access::WRITE; 2],
+        Op::Bitfield if !has_option(2, &["set", "incrby"]) => [Access::READ; 2],
         Op::Sort => [Access::READ, Access::WRITE],
-        // Its reply confirms a guess of the value.
+        Op::Delex if compares(2) => [Access::ALL; 2],
         Op::Delifeq => [Access::ALL; 2],
         _ => spec.properties.key_access,
     }

@@ -3,7 +3,7 @@
 
 use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
-use crate::ways::WRITES;
+use crate::ways::{PLAIN, WRITES};
 
 fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -114,7 +114,9 @@ fn writes_that_need_room_are_refused_once_most_disks_are_low_on_space() {
     for way in WRITES {
         caller.expect_error(way, "SET new 1", "MISCONF", "No space left on device");
         caller.expect(way, "DEL new", ":0");
+        caller.expect(way, "DELEX d IFNE 1", ":0");
     }
+    caller.expect(PLAIN, "SELECT 0; DELEX d IFEQ 1", ":1");
 
     cluster.terminate(others[0]);
     cluster.restart(others[0]);

@@ -72,6 +72,9 @@ fn with_full_memory_each_way_runs_only_what_frees_or_moves_data() {
         caller.expect(PLAIN, &format!("{jobs}; SET k old; SETRANGE large 1100000 x"), ":1100001");
         for way in WRITES {
             caller.expect_error(way, "SET new 1", "OOM", FULL);
+            caller.expect_error(way, "MSETEX 1 new 1", "OOM", FULL);
+            caller.expect_error(way, "INCREX new", "OOM", FULL);
+            caller.expect(way, "DELEX new IFEQ 1", ":0");
             caller.expect(way, "LPOP jobs", "$3 job");
             caller.expect(way, "SET k new", "+OK");
             caller.expect(way, "RENAME k longer; RENAME longer k", "+OK");
@@ -84,6 +87,7 @@ fn with_full_memory_each_way_runs_only_what_frees_or_moves_data() {
         for way in READS {
             caller.expect(way, "LLEN jobs", &format!(":{}", 100 - WRITES.len() - ATOMIC.len()));
         }
+        caller.expect(PLAIN, "DELEX k IFEQ new", ":1");
         caller.expect(PLAIN, "FLUSHDB; SET new 1", "+OK");
     });
 }

@@ -4,4 +4,5 @@ mod limits;
 mod observers;
 mod protocols;
 mod rights;
+mod strings;
 mod time;

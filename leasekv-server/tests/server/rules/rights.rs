@@ -20,6 +20,8 @@ fn permissions_hold_on_each_way() {
                 (READS, "LLEN readable", ":0", "GET writable", KEY),
                 (READS, "SORT_RO own", "*0", "STRLEN own", "no permissions to run the 'strlen' command"),
                 (WRITES, "SET writable 1", "+OK", "SET readable 1", KEY),
+                (WRITES, "MSETEX 2 own 1 writable 1 XX", ":0", "MSETEX 2 own 1 readable 1", KEY),
+                (WRITES, "DELEX own IFNE 1", ":0", "DELEX writable IFNE 1", KEY),
                 (WRITES, "COPY readable writable", ":0", "COPY writable own", KEY),
                 (WRITES, "DEL own", ":0", "DECR own", "no permissions to run the 'decr' command"),
                 (WRITES, "PUBLISH own 1", ":0", "PUBLISH foreign 1", "No permissions to access a channel"),

@@ -21,6 +21,14 @@ pub(super) enum Unit {
     UnixMs,
 }
 
+impl Unit {
+    /// The unit of the option `EX`, `PX`, `EXAT` or `PXAT`.
+    pub(super) fn named(word: &[u8]) -> Option<Unit> {
+        let units = [("ex", Unit::Seconds), ("px", Unit::Ms), ("exat", Unit::UnixSeconds), ("pxat", Unit::UnixMs)];
+        units.into_iter().find(|(name, _)| is(word, name)).map(|(_, unit)| unit)
+    }
+}
+
 /// An expiry time in a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expiry<'a> {
@@ -77,7 +85,8 @@ impl FarExpiry {
             Op::Pexpireat => (2, 1),
             Op::Expireat => (2, 1000),
             Op::Set => last_option_from(3)?,
-            Op::Getex => last_option_from(2)?,
+            Op::Getex | Op::Increx => last_option_from(2)?,
+            Op::Msetex => last_option_from(2 + 2 * spec.keys(args).count())?,
             _ => return None,
         };
         let number = integer(args.get(at)?)?;

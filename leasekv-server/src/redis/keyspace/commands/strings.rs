@@ -1,7 +1,8 @@
 //! The commands for strings, including the ones that treat strings as numbers.
 
+use super::arguments::{at_least, is, next_value, require};
+use super::comparing::{self, Comparison};
 use super::expiry::{Expiry, Unit, clear_expiry, set_expiry};
-use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, TOO_LONG, check_reply};
 use crate::redis::keyspace::storage::events::Class;
@@ -9,6 +10,7 @@ use crate::redis::keyspace::storage::item::{Item, Value};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
+use crate::redis::{LogVersion, decimal};
 use crate::trie::Position;
 
 /// The number of keys that MGET prefetches at a time.
@@ -42,6 +44,12 @@ pub(crate) fn get(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandRe
 
 pub(crate) fn strlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(string(items.get(args[1]))?.map_or(0, <[u8]>::len));
+    Ok(())
+}
+
+pub(crate) fn digest(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
+    let digest = string(items.get(args[1]))?.map(comparing::digest);
+    reply.bulk_or_null(digest.as_ref().map(|it| &it[..]));
     Ok(())
 }
 
@@ -82,58 +90,43 @@ pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandR
     Ok(())
 }
 
-/// The condition under which SET changes the value.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Condition<'a> {
-    Always,
-    IfAbsent,
-    IfPresent,
-    /// Set the key only if it currently holds the given value.
-    IfEqual(&'a [u8]),
-}
-
-/// The options of a SET request, which follow the value.
-#[derive(Debug)]
+/// The options of a SET or MSETEX request, which follow the last value.
+#[derive(Debug, Default)]
 struct Options<'a> {
-    condition: Condition<'a>,
+    /// `true` for `XX`, and `false` for `NX`.
+    must_exist: Option<bool>,
+    comparison: Option<(Comparison, &'a [u8])>,
     returns_old: bool,
     keeps_ttl: bool,
     expiry: Option<Expiry<'a>>,
 }
 
-const UNITS: [(&str, Unit); 4] =
-    [("ex", Unit::Seconds), ("px", Unit::Ms), ("exat", Unit::UnixSeconds), ("pxat", Unit::UnixMs)];
-
-fn unit(word: &[u8]) -> Option<Unit> {
-    let mut units = UNITS.iter();
-    let found = units.find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()));
-    found.map(|&(_, unit)| unit)
-}
-
-fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
-    let mut options = Options { condition: Condition::Always, returns_old: false, keeps_ttl: false, expiry: None };
+fn options<'a>(words: &[&'a [u8]], version: LogVersion) -> Result<Options<'a>, Error> {
+    let mut options = Options::default();
     let mut rest = words;
-    while let [word, after @ ..] = rest {
-        rest = after;
-        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        match (unit(word), options.condition, rest) {
-            (Some(unit), _, [number, after @ ..]) if !options.keeps_ttl => {
-                // As in Redis, `EX 5 EX 6` is valid and the last one counts, but `EX 5 PX 6` is an error.
-                if options.expiry.is_some_and(|end| end.unit != unit) {
-                    return Err(Error::SYNTAX);
-                }
-                options.expiry = Some(Expiry { unit, number });
-                rest = after;
+    while let Some(word) = rest.split_off_first() {
+        if let Some(unit) = Unit::named(word) {
+            // As in Redis, `EX 5 EX 6` is valid and the last one counts, but `EX 5 PX 6` is an error.
+            if options.keeps_ttl || options.expiry.is_some_and(|end| end.unit != unit) {
+                return Err(Error::SYNTAX);
             }
-            (Some(_), ..) => return Err(Error::SYNTAX),
-            (_, Condition::Always | Condition::IfAbsent, _) if is("nx") => options.condition = Condition::IfAbsent,
-            (_, Condition::Always | Condition::IfPresent, _) if is("xx") => options.condition = Condition::IfPresent,
-            (_, Condition::Always, [value, after @ ..]) if is("ifeq") => {
-                options.condition = Condition::IfEqual(value);
-                rest = after;
+            options.expiry = Some(Expiry { unit, number: next_value(&mut rest)? });
+            continue;
+        }
+        // Redis 8 lets `NX` or `XX` follow a comparison, but not precede it. It also lets a comparison be repeated.
+        let earlier = options.comparison.map(|(comparison, _)| comparison);
+        let may_follow = earlier.is_none() || version.has_options_of_8();
+        match options.must_exist {
+            None | Some(false) if is(word, "nx") && may_follow => options.must_exist = Some(false),
+            None | Some(true) if is(word, "xx") && may_follow => options.must_exist = Some(true),
+            _ if is(word, "get") => options.returns_old = true,
+            _ if is(word, "keepttl") && options.expiry.is_none() => options.keeps_ttl = true,
+            None if may_follow => {
+                let comparison = Comparison::named(word)
+                    .filter(|it| *it == Comparison::IFEQ || version.has_options_of_8())
+                    .filter(|it| earlier.is_none_or(|earlier| earlier == *it));
+                options.comparison = Some((comparison.ok_or(Error::SYNTAX)?, next_value(&mut rest)?));
             }
-            _ if is("get") => options.returns_old = true,
-            _ if is("keepttl") && options.expiry.is_none() => options.keeps_ttl = true,
             _ => return Err(Error::SYNTAX),
         }
     }
@@ -148,7 +141,7 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Comma
         reply.ok();
         return Ok(());
     }
-    let options = options(&args[3..])?;
+    let options = options(&args[3..], items.clock.log_version())?;
     let expiry_ms = match options.expiry {
         Some(expiry) => Some(expiry.positive_ms(items.clock, "set")?),
         None => None,
@@ -158,11 +151,10 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Comma
     if options.returns_old {
         reply.bulk_or_null(string(old)?);
     }
-    let is_set = match options.condition {
-        Condition::Always => true,
-        Condition::IfAbsent => old.is_none(),
-        Condition::IfPresent => old.is_some(),
-        Condition::IfEqual(value) => string(old)? == Some(value),
+    let is_set = match options.comparison {
+        _ if options.must_exist == Some(old.is_none()) => false,
+        Some((comparison, argument)) => comparison.holds(string(old)?, argument)?,
+        None => true,
     };
     if is_set {
         let kept = old.filter(|_| options.keeps_ttl).and_then(Item::expiry_ms);
@@ -236,6 +228,27 @@ pub(crate) fn delifeq(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> C
     Ok(())
 }
 
+/// Runs DELEX. As in Redis, the condition is not even parsed if the key is missing.
+pub(crate) fn delex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
+    const NO_STRING: Error = Error::constant("ERR Key should be of string type if conditions are specified");
+    const INVALID: Error = Error::constant("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+    let position = items.locate_for_write(args[1]);
+    let is_deleted = match (items.at(&position), &args[2..]) {
+        (item, []) => item.is_some(),
+        (None, [_, _]) => false,
+        (item, [word, argument]) => {
+            let value = string(item).map_err(|_| NO_STRING)?;
+            Comparison::named(word).ok_or(INVALID)?.holds(value, argument)?
+        }
+        _ => return Err(Error::wrong_arity("delex")),
+    };
+    if is_deleted {
+        items.delete(position);
+    }
+    reply.count(is_deleted.into());
+    Ok(())
+}
+
 /// The change that GETEX makes to the expiry time of a key.
 #[derive(Clone, Copy, Debug)]
 enum ExpiryChange<'a> {
@@ -248,7 +261,7 @@ fn expiry_change<'a>(words: &[&'a [u8]]) -> Result<ExpiryChange<'a>, Error> {
     let mut new = ExpiryChange::Same;
     let mut rest = words;
     while let [word, after @ ..] = rest {
-        (new, rest) = match (new, unit(word), after) {
+        (new, rest) = match (new, Unit::named(word), after) {
             (ExpiryChange::Same, Some(unit), [number, after @ ..]) => {
                 (ExpiryChange::At(Expiry { unit, number }), after)
             }
@@ -313,6 +326,33 @@ pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Co
         put_all(items, pairs);
     }
     reply.count(are_new.into());
+    Ok(())
+}
+
+/// Runs MSETEX, which sets all of its keys or none.
+pub(crate) fn msetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
+    const INVALID_COUNT: &str = "ERR invalid numkeys value";
+    let count = at_least(1, args[1], INVALID_COUNT)?;
+    require(i32::try_from(count).is_ok(), INVALID_COUNT)?;
+    let split = args[2..].split_at_checked(2 * count);
+    let (pairs, rest) = split.ok_or(Error::constant("ERR wrong number of key-value pairs"))?;
+    let (pairs, options) = (pairs.as_chunks::<2>().0, options(rest, items.clock.log_version())?);
+    if options.returns_old || options.comparison.is_some() {
+        return Err(Error::SYNTAX);
+    }
+    let expiry_ms = options.expiry.map(|it| it.positive_ms(items.clock, "msetex")).transpose()?;
+    let is_set = options.must_exist.is_none_or(|must| pairs.iter().all(|[key, _]| items.get(key).is_some() == must));
+    for &[key, value] in pairs.iter().filter(|_| is_set) {
+        let position = items.locate_for_write(key);
+        let kept = items.at(&position).filter(|_| options.keeps_ttl).and_then(Item::expiry_ms);
+        items.put_string(&position, [key, value], expiry_ms.or(kept));
+        // SET has these events in the other order.
+        if expiry_ms.is_some() {
+            items.notify(Class::Generic, "expire", key);
+        }
+        items.notify(Class::String, "set", key);
+    }
+    reply.count(is_set.into());
     Ok(())
 }
 

@@ -349,3 +349,44 @@ fn hyperloglogs_count_and_merge() {
         ",
     );
 }
+
+#[test]
+fn increx_and_msetex_set_times_to_live() {
+    play(
+        r"
+        increx n ubound 0 ex 10 → [:0 :0]
+        increx n ubound 2 ex 10 enx → [:1 :1] ⚑ incrby n, expire n
+        msetex 2 a 1 b 2 px 8000 → :1 ⚑ expire a, set a, expire b, set b
+        sleep 4000
+        increx n ubound 2 ex 10 enx → [:2 :1] ⚑ incrby n
+        increx n ubound 2 ex 10 → [:2 :0]
+        ttl n → :6
+        msetex 2 a 3 c 4 keepttl → :1 ⚑ set a, set c
+        ttl a → :4
+        ttl c → :-1
+        increx a persist → [:4 :1] ⚑ incrby a, persist a
+        increx a exat 5004 → [:5 :1] ⚑ del a
+        events
+        sleep 6000
+        msetex 1 b 5 xx → :0
+        increx n ubound 2 ex 10 enx → [:1 :1]
+        ttl n → :10
+        ",
+    );
+}
+
+/// Redis sends two replies to the first `SET`, and has a wider range of numbers.
+#[test]
+fn invalid_digests_and_huge_numbers_change_nothing() {
+    play(
+        r"
+        events
+        set k 1e308 → +OK
+        set k 1 ifdne short get → -ERR must be exactly 16 hexadecimal characters
+        increx k byfloat 1e308 ubound inf → -ERR applied increment would be Infinity
+        increx k byfloat 1 lbound -inf ubound -1e308 saturate → -ERR applied increment would be Infinity
+        increx k byfloat 2e308 → -ERR BYFLOAT increment cannot be Infinity
+        get k → 1e308
+        ",
+    );
+}
