@@ -135,13 +135,17 @@ fn estimates_do_not_look_into_an_exec_inside_once() {
 }
 
 #[test]
-fn writes_that_return_the_old_value_have_long_replies() {
+fn writes_that_return_or_hash_the_old_value_have_long_replies() {
     let keyspace = keyspace_after(&[&format!("set a {}", "x".repeat(5_000))]);
     for (line, is_long) in [
         ("getdel a", true),
         ("getset a b", true),
         ("set a b NX GET", true),
         ("once token set a b get", true),
+        ("set a b ifdeq 0", true),
+        ("delex a ifdne 0", true),
+        ("delex a ifeq b", false),
+        ("increx a", false),
         ("set a get", false),
         ("set get b", false),
     ] {

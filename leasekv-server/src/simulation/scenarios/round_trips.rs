@@ -31,6 +31,7 @@ const SAMPLES: &str = "get s;getrange s 0 1;mget s s;strlen s;substr s 0 1;bitco
     xread count 2 streams @x 0;xrevrange @x + - count 5;dbsize;exists @l;expiretime @l;keys none;memory usage @l;\
     object encoding @l;object freq @l;object idletime @l;object refcount @l;pexpiretime @l;pttl @l;randomkey;scan 0;\
     sort_ro l alpha;touch @l;ttl @l;type @l;eval_ro return(1) 1 @l;evalsha_ro 0 0;fcall_ro none 0;\
+    digest s;delex t ifeq a;increx n ubound 9 ex 99;msetex 2 t a u b ex 99;\
     append t a;decr n;decrby n 2;delifeq t a;getdel t;getex s;getset t a;incr n;incrby n 2;incrbyfloat f 0.5;mset t a u b;\
     msetnx t a;psetex t 99999 a;set t a;setex t 99 a;setnx t a;setrange t 1 a;bitfield t set u8 0 1;bitop and t s s;\
     setbit t 1 1;pfadd p a;pfmerge p;rpush @l a;lpush @l a;linsert @l before a b;lmove @l @l left right;lmpop 1 @l left;\

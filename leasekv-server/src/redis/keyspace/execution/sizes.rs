@@ -144,7 +144,7 @@ impl Keyspace {
             // For a script, assume that it returns the values of its keys. Few scripts return more.
             Op::Eval | Op::EvalRo | Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => values(Some(args.len())),
             Op::Get | Op::Getex | Op::Mget => values(Some(args.len())),
-            Op::Set | Op::Getset | Op::Getdel if spec.returns_values(args) => values(Some(1)),
+            Op::Set | Op::Getset | Op::Getdel | Op::Delex if spec.returns_values(args) => values(Some(1)),
             Op::Lrange => values(None),
             Op::Lmove => args.get(1).map_or(0, |key| moved_bytes(items, key)),
             Op::FunctionList => self.replicated.libraries.bytes(),
