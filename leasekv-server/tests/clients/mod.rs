@@ -142,6 +142,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         cache_trial("python3", "caches.py", &python_modules(interpreter("python3"), &["cashews", "redis"])),
         cache_trial("node", "caches.js", node_clients),
         cache_trial("python3", "redis_py_cache.py", redis_py),
+        cache_trial("python3", "redis_py_streams.py", redis_py),
+        faststream_trial("faststream_claims.py"),
         large_library_trial("prefect", "prefect_redis", "prefect_events.py"),
         large_library_trial("redis-om", "redis_om", "redis_om_fields.py"),
         traefik::trial(),
@@ -247,6 +249,16 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
 /// Like [`stopped_leader_trial`], but the script has only the standalone port of a follower, and the leader is killed.
 fn cache_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
     need.trial(script, move || stays_at_a_follower(interpreter(program), script))
+}
+
+/// The same for FastStream, whose dependencies are in a folder of their own.
+fn faststream_trial(script: &'static str) -> Trial {
+    let python = || {
+        let mut python = interpreter("python3");
+        python.env("PYTHONPATH", format!("{CLIENTS}/for-faststream:{CLIENTS}"));
+        python
+    };
+    python_modules(python(), &["faststream", "redis"]).trial(script, move || stays_at_a_follower(python(), script))
 }
 
 /// The same for a large Python `package`, which `.ci/install-long` puts into a folder of its own.

@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 
 use rcgen::DnType;
 
-use super::contents::{assert_equal, call, fill, repeat, send};
+use super::contents::{assert_equal, call, fill, has_command, repeat, send};
 use super::evidence::replica_of;
 use super::programs::{Redis, Running, import, run};
 use crate::addresses::free_addresses;
@@ -39,6 +39,14 @@ pub(crate) fn a_newer_server_moves_in_and_out(program: &str) {
     move_in_and_out(program);
 
     let (source, target) = (Redis::start_program(program, &[]), Cluster::start(1, &[]));
+    if has_command(&mut source.client(), "XNACK") {
+        let entries = "XADD jobs 1 a b; XADD jobs 2 a b; XADD jobs 3 a b; XGROUP CREATE jobs g 0";
+        send(&mut source.client(), &format!("{entries}; XREADGROUP GROUP g ann STREAMS jobs >"));
+        send(&mut source.client(), "XNACK jobs g FATAL IDS 1 3; XNACK jobs g SILENT IDS 1 1; XDEL jobs 1");
+        run(&mut import(&source.url(), target.address(0)), 0, &["imported 1 key; both sides are equal"]);
+        assert_equal(source.client(), target.client(0));
+        [source.client(), target.client(0)].iter_mut().for_each(|client| send(client, "FLUSHALL"));
+    }
     send(&mut source.client(), "HSET plain a b");
     if source.client().submit(&["VADD", "vectors", "VALUES", "1", "1", "a"]) == Value::Integer(1) {
         let expected = r#""vectors" in database 0: its type vectorset is not supported"#;

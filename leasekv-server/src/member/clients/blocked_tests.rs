@@ -579,3 +579,53 @@ mod served_pops {
         assert_eq!(scene.turn(), ["1: closed"]);
     }
 }
+
+mod idle_entries {
+    use super::*;
+
+    fn read(consumer: &str, options: &str) -> String {
+        format!("xreadgroup group g {consumer} {options} block 0 streams s >")
+    }
+
+    /// Begins with three pending entries, and the clients 1, 2, … blocked with these options.
+    fn scene(options: &[&str]) -> Scene {
+        let mut scene = Scene::with_blocked(&[]);
+        scene.write("xgroup create s g 0 mkstream");
+        (1..=3).for_each(|id| scene.write(&format!("xadd s {id} f v")));
+        scene.write("xreadgroup group g gone streams s >");
+        (1..).zip(options).for_each(|(client, options)| scene.block(client, &read("c", options)));
+        scene
+    }
+
+    #[test]
+    fn they_wake_as_many_claiming_clients_as_they_can_serve() {
+        let mut scene = scene(&["count 1", "claim 900", "claim 100 count 2", "claim 100 count 2", "claim 100 count 2"]);
+        assert_eq!(scene.clients.blocked.next_idle_ms(), Some(100));
+        scene.pass_ms(99);
+        assert!(scene.wake().is_empty());
+        scene.pass_ms(1);
+        assert_eq!(scene.turn(), ["3: :1", "4: :1"]);
+        assert!(scene.wake().is_empty());
+        assert_eq!(scene.clients.blocked.next_idle_ms(), Some(200));
+    }
+
+    #[test]
+    fn a_claiming_client_keeps_its_place_for_new_entries() {
+        let mut scene = scene(&["claim 100", "count 1"]);
+        scene.write("xadd s 4 f v");
+        assert_eq!(scene.turn(), ["1: :0"]);
+        assert_eq!(scene.clients.blocked.next_idle_ms(), None);
+    }
+
+    #[test]
+    fn the_timer_follows_the_pending_entries() {
+        let mut scene = scene(&["claim 100"]);
+        scene.pass_ms(60);
+        ["xack s g 1", "xdel s 2", "xclaim s g other 0 3"].into_iter().for_each(|line| scene.write(line));
+        assert!(scene.wake().is_empty());
+        assert_eq!(scene.clients.blocked.next_idle_ms(), Some(160));
+        scene.write("xack s g 3");
+        assert!(scene.wake().is_empty());
+        assert_eq!(scene.clients.blocked.next_idle_ms(), None);
+    }
+}

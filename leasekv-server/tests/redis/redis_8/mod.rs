@@ -3,6 +3,7 @@
 //! The program `server` replays the recordings without a Redis. Each line has an inline request, ` => `, and the reply
 //! with spaces for line ends, in which [`ANY`](types::ANY) matches any word. `UPDATE_GOLDENFILES=1` writes them anew.
 
+mod streams;
 mod strings;
 
 use std::fmt::Write as _;
@@ -20,7 +21,7 @@ use super::server::Redis;
 use super::setting::{Connection, PERIOD, Setting, Words, would_block};
 use super::{ports, types};
 
-const FAMILIES: [&Family; 1] = [&strings::FAMILY];
+const FAMILIES: [&Family; 2] = [&streams::FAMILY, &strings::FAMILY];
 
 const SEQUENCES: u64 = 10 * PERIOD;
 const RECORDED_SEQUENCES: u64 = 12;

@@ -17,6 +17,7 @@ mod import_while_in_use;
 mod manual;
 mod mistakes_page;
 mod point_in_time;
+mod released_entries;
 mod removed_files;
 mod round_trip;
 mod stopped_member;

@@ -176,3 +176,49 @@ fn a_pop_waits_on_if_its_key_has_expired_before_it_came() {
     client.submit_line("RPUSH k new");
     assert_eq!(reply(&mut worker), "k new");
 }
+
+/// Leaves the entry `1-0` of the stream `jobs` pending.
+const TAKE_JOB: &str =
+    "DEL jobs; XGROUP CREATE jobs g 0 MKSTREAM; XADD jobs 1 job a; XREADGROUP GROUP g gone STREAMS jobs >";
+
+/// The idle time of the one entry in the reply to `XREADGROUP … CLAIM`.
+fn claimed_after_ms(client: &mut Client) -> u64 {
+    let reply = reply(client);
+    let idle_ms = reply.strip_prefix("jobs 1-0 job a ").and_then(|it| it.strip_suffix(" 1")?.parse().ok());
+    idle_ms.expect(&reply)
+}
+
+#[test]
+fn a_claiming_client_wakes_when_an_entry_is_idle_enough_or_released() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let (leader, mut writer) = (cluster.leader(), cluster.standalone_client(cluster.leader()));
+    for position in [leader, (leader + 1) % 3] {
+        pipeline(&mut writer, TAKE_JOB);
+        let mut client = cluster.standalone_client(position);
+        send(&mut client, "XREADGROUP GROUP g ann BLOCK 0 CLAIM 300 STREAMS jobs >");
+        assert!(claimed_after_ms(&mut client) >= 300);
+
+        pipeline(&mut writer, TAKE_JOB);
+        let mut client = block(&cluster, position, "XREADGROUP GROUP g ann BLOCK 0 CLAIM 3600000 STREAMS jobs >");
+        pipeline(&mut writer, "XNACK jobs g FAIL IDS 1 1");
+        assert!(claimed_after_ms(&mut client) >= 3_600_000);
+    }
+
+    // At the leader, no later request comes between.
+    pipeline(&mut writer, TAKE_JOB);
+    let mut client = block(&cluster, leader, "XREADGROUP GROUP g ann BLOCK 0 CLAIM 3600000 STREAMS jobs >");
+    send(&mut writer, "XNACK jobs g FAIL IDS 1 1; XREADGROUP GROUP g bob CLAIM 3600000 STREAMS jobs >");
+    assert_eq!([reply(&mut writer), reply(&mut writer)], ["1", "null"]);
+    claimed_after_ms(&mut client);
+}
+
+#[test]
+fn a_claiming_client_gets_an_idle_entry_from_the_next_leader() {
+    let mut cluster = Cluster::with_data(3, &[STANDALONE]);
+    let (leader, follower) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    pipeline(&mut cluster.standalone_client(leader), TAKE_JOB);
+    let mut client = block(&cluster, follower, "XREADGROUP GROUP g ann BLOCK 0 CLAIM 3600000 STREAMS jobs >");
+    cluster.kill(leader);
+    cluster.submit_with_retries(&["XCLAIM", "jobs", "g", "gone", "0", "1", "IDLE", "3599700", "JUSTID"]);
+    assert!(claimed_after_ms(&mut client) >= 3_600_000);
+}

@@ -38,6 +38,11 @@ fn replay(recording: &str) {
 }
 
 #[test]
+fn streams_are_answered_as_redis_8_has() {
+    replay(include_str!("../../redis/redis_8/streams.txt"));
+}
+
+#[test]
 fn strings_are_answered_as_redis_8_has() {
     replay(include_str!("../../redis/redis_8/strings.txt"));
 }

@@ -1,4 +1,4 @@
-//! Tests of commands that block only with an option.
+//! Tests of workers that poll a stream.
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE};
@@ -39,4 +39,23 @@ fn pipelined_reads_of_a_consumer_group_share_log_entries() {
         let entries = applied(&mut observer) - before;
         assert!(entries < READS as i64 / 3, "{entries} entries");
     }
+}
+
+#[test]
+fn a_full_queue_drains_with_the_commands_of_redis_8() {
+    let cluster = Cluster::with_data(1, &["--max-memory", "1000000"]);
+    let (mut client, job) = (cluster.client(0), "x".repeat(100_000));
+    let mut add = |id: usize| client.submit(&["XADD", "jobs", "ACKED", "MAXLEN", "1", &id.to_string(), "job", &job]);
+    assert_eq!(cluster.client(0).submit_line("XGROUP CREATE jobs g 0 MKSTREAM"), Value::ok());
+    let refused = (1..20).find(|id| matches!(add(*id), Value::Error(error) if error.starts_with("OOM")));
+    assert!(refused > Some(5));
+
+    let mut worker = cluster.client(0);
+    let list = |numbers: &[i64]| Value::List(numbers.iter().copied().map(Value::Integer).collect());
+    assert!(matches!(worker.submit_line("XREADGROUP GROUP g ann COUNT 3 CLAIM 0 STREAMS jobs >"), Value::List(_)));
+    assert_eq!(worker.submit_line("XNACK jobs g FAIL IDS 2 3 4 FORCE"), Value::Integer(2));
+    assert_eq!(worker.submit_line("ONCE token XACKDEL jobs g IDS 1 1"), list(&[1]));
+    assert_eq!(worker.submit_line("XDELEX jobs DELREF IDS 1 2"), list(&[1]));
+    assert_eq!(worker.submit_line("XTRIM jobs MINID 5 DELREF"), Value::Integer(2));
+    assert_eq!(add(20), Value::bulk("20-0"));
 }

@@ -23,6 +23,7 @@
 mod collections;
 mod keys;
 mod libraries;
+mod queues;
 mod sorted_sets;
 mod streams;
 mod strings;

@@ -325,11 +325,16 @@ fn write_history(
 
 /// Notes that `group` has read the entries `ids`, which follow its last one.
 fn advance(stream: &mut Stream, mut group: Group, ids: &[EntryId], version: LogVersion) {
-    for &id in ids {
+    for (at, &id) in ids.iter().enumerate() {
         let counted = group.read.filter(|_| match version.has_exact_lags() {
             true => stream.is_whole_from(group.last_id),
             false => !stream.has_gaps_from(id),
         });
+        // A stream that is whole from here on is so for the later entries, too.
+        if let Some(read) = counted.filter(|_| version.has_exact_lags()) {
+            (group.read, group.last_id) = (Some(read.saturating_add((ids.len() - at) as i64)), ids[ids.len() - 1]);
+            break;
+        }
         group.read = counted.map(|read| read.saturating_add(1)).or_else(|| stream.added_through(id));
         group.last_id = id;
     }
