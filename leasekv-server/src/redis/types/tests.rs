@@ -139,7 +139,7 @@ fn a_stream_gives_back_its_entries_whatever_their_names() {
             stream.add(id, &words.iter().map(|it| &it[..]).collect::<Vec<_>>());
             model.push((id, words));
             let (id, words) = &model[random.random_range(0..model.len())];
-            assert!(stream.entry(*id).is_some_and(|it| it.words().eq(words)));
+            assert!(stream.entries.get(*id).is_some_and(|it| it.words().eq(words)));
             if step % 100 == 99 {
                 let count = model.len() / random.random_range(1..4);
                 stream.entries.remove_range(0..count);
