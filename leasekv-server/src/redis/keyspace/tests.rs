@@ -621,7 +621,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
 
     // `ONCE token command` runs only one of several requests with the same token. But an EVALSHA that fails with
     // NOSCRIPT must not use up its token (here `u`), because the client then retries with EVAL and the same token.
-    let unknown: [&[u8]; 5] = [b"once", b"u", b"evalsha", &[b'0'; 40], b"0"];
+    let unknown: [&[u8]; 6] = [b"once", b"u", b"evalsha", &[b'0'; 40], b"1", b"a"];
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "-NOSCRIPT No matching script. Please use EVAL. ");
     let known = [&[&b"once"[..], b"u"], script].concat();
     assert_eq!(write(spec, &known, Protocol::Resp2), "*2 :3 $-1 ");
