@@ -329,6 +329,11 @@ impl Stream {
         self.groups().map(|group| group.last_id).min().unwrap_or(EntryId::MAX)
     }
 
+    /// Whether any group has an entry that XNACK has released.
+    pub(crate) fn has_released_entries(&self) -> bool {
+        self.pending.all().any(|(_, pending)| pending.released_len() > 0)
+    }
+
     /// Whether XDEL may have left a gap in the stream at or after `id`.
     pub(crate) fn has_gaps_from(&self, id: EntryId) -> bool {
         !self.entries.is_empty() && self.metadata.max_deleted >= id.max(self.first_id())

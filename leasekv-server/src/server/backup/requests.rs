@@ -77,7 +77,7 @@ impl Export {
     /// The text of the backup's first request: its format and its label. `None` for format 1. It visits all keys.
     pub(crate) fn heading(&self) -> Option<String> {
         let label = self.label.as_ref()?;
-        let format = self.format;
+        let format = if self.keys.has_released_entries() { Format::Fourth } else { self.format };
         Some(format!("{}{label}", format.beginning()))
     }
 

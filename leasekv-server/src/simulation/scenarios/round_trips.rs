@@ -44,6 +44,7 @@ const SAMPLES: &str = "get s;getrange s 0 1;mget s s;strlen s;substr s 0 1;bitco
     zremrangebyscore @z -2 -1;zunionstore o 1 z;zmpop 1 @z min;zpopmax @z;zpopmin @z;xack @x g 1-1;xadd @x * f v;\
     xautoclaim @x g c 0 0;xclaim @x g c 0 1-1;xdel @x 1-1;xgroup create @x g2 0;xgroup createconsumer @x g c;\
     xgroup delconsumer @x g c;xgroup destroy @x g2;xgroup setid @x g 0;xreadgroup group g c count 1 streams @x >;\
+    xackdel @x g ids 1 1-1;xdelex @x acked ids 1 1-1;xnack @x g fail ids 1 1-1;\
     xsetid @x 1-1;xtrim @x maxlen 9999;copy s t;del t;expire t 99;expireat t 1;move t 1;once token set t a;persist t;\
     pexpire t 99999;pexpireat t 1;rename t u;renamenx t u;sort l alpha;unlink t;eval return(1) 1 @l;evalsha 0 0;\
     fcall none 0;publish c m;spublish c m";

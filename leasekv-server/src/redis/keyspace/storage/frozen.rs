@@ -48,7 +48,7 @@ use crate::redis::keyspace::outcome::Part;
 use crate::redis::keyspace::reclaiming::Owner;
 use crate::redis::packed::{pack, unpack};
 use crate::redis::script::Library;
-use crate::redis::types::Collection;
+use crate::redis::types::{Collection, Stream};
 use crate::rope::garbage::Garbage;
 use crate::trie::Trie;
 
@@ -190,6 +190,12 @@ impl Frozen {
                 && setting.all(|setting| add(&[b"n", setting.to_string().as_bytes()], None));
         }
         (part, next)
+    }
+
+    /// Whether any stream has an entry that `XNACK` has released. It visits all keys.
+    pub(crate) fn has_released_entries(&self) -> bool {
+        let items = self.databases.iter().flat_map(|(_, keys)| keys.iter_from_index(0));
+        items.filter_map(|(_, item)| item.collection()?.typed::<Stream>()).any(|stream| stream.has_released_entries())
     }
 
     /// Converts a time in this snapshot, such as a key's expiry time, to Unix time. Both are in milliseconds.
