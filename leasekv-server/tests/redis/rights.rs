@@ -24,7 +24,7 @@ const FORMS: &str = "set K K, set K K get, set K get, set K K nx GET, bitfield K
     xreadgroup group streams K noack streams K >";
 
 /// The commands that Redis 7.4 lacks: a request, rights that suffice, and rights that do not.
-const OWN_CASES: [(&str, &str, &[&str]); 21] = [
+const OWN_CASES: [(&str, &str, &[&str]); 24] = [
     ("delifeq a v", "~a +@string", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
     ("set a v ifeq w", "~a +set", &["%W~a +@all"]),
     ("set a v ifdne w", "~a +set", &["%W~a +@all"]),
@@ -37,6 +37,9 @@ const OWN_CASES: [(&str, &str, &[&str]); 21] = [
     ("hgetdel a fields 1 f", "~a +@hash", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
     ("hgetex a ex 9 fields 1 f", "~a +@hash", &["%R~a +@all", "%W~a +@all", "~a +@read"]),
     ("hsetex a fields 1 f v", "%W~a +@hash", &["%R~a +@all", "~a +@read"]),
+    ("xackdel a g ids 1 1", "%W~a +@stream", &["%R~a +@all", "~a +@read", "~a +xack +xdel"]),
+    ("xdelex a ids 1 1", "%W~a +@stream", &["%R~a +@all", "~a +@read", "~a +xdel"]),
+    ("xnack a g fail ids 1 1", "%W~a +@stream", &["%R~a +@all", "~a +@read"]),
     ("once t set a v", "%W~a +once +set", &["~a +set", "~a +once", "%R~a +@all", "~a +@all -@dangerous"]),
     ("once t xgroup create a g $", "~a +once +xgroup|create", &["~create +@all", "~a +@all -xgroup|create"]),
     ("once t publish a v", "&a +once +publish", &["~a +@all"]),
