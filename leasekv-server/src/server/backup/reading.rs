@@ -373,7 +373,7 @@ mod tests {
             (text.replace("\r\n", "\r").into(), "line ends were converted"),
             (text.replace('\n', "\r\n").into(), "line ends were converted"),
             (b"\x1f\x8b\x08".into(), "it is compressed"),
-            (text.replace("format 2", "format 4").into(), "a later release has written it"),
+            (text.replace("format 2", "format 5").into(), "a later release has written it"),
             (b"REDIS0011".into(), "an RDB file"),
             (b"*1\r\n$18446744073709551615\r\n".into(), "at byte 0 is invalid"),
         ];

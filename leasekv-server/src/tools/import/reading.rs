@@ -688,6 +688,6 @@ mod tests {
         assert_eq!(replies.map(|it| Failure::of(&it) == Failure::Gone), [true, true, true, false, false]);
         let delivered = |row| pending(value(row), 500).ok().map(|it| it.delivered_ms);
         let rows = ["[1-1 c :200 :1]", "[1-1 c :-1 :1]", "[1-1 '' :200 :1]", "[1-1 '' :-1 :1]"];
-        assert_eq!(rows.map(delivered), [Some(300), Some(500), Some(300), None]);
+        assert_eq!(rows.map(delivered), [Some(300), Some(500), Some(300), Some(0)]);
     }
 }
