@@ -62,6 +62,8 @@ fn clients_get_what_was_promised_while_a_member_keeps_an_old_copy_across_a_power
         world.run_for(4 * SECOND);
         assert!(!world.cluster.machines[old].takes_part(world.cluster.now));
         assert!(world.clients.written_at > restarted_at);
+        // A client that has tried the refused member first gets its `CLUSTERDOWN` after 4 s.
+        world.run_for(SECOND);
         assert_eq!(judge(&mut world), Ok(()));
     }
 }
