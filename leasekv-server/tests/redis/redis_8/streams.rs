@@ -9,7 +9,11 @@ use crate::redis::types::{self, ANY};
 pub(super) const FAMILY: Family = Family {
     name: "streams",
     command: |rng| {
-        let templates = [FILLING, FILLING, TEMPLATES, TEMPLATES, TEMPLATES][rng.random_range(0..5)];
+        let templates = match rng.random_range(0..10) {
+            0 => return ["eval", REFILL, "1", "a"].map(Vec::from).into(),
+            1 => FILLING,
+            _ => TEMPLATES,
+        };
         let templates = templates.replace('J', "0-1|0-2|0-3|0-4|0-5").replace('D', "keepref|delref|acked|acked");
         let command = types::command(&templates.replace('A', "a|a|a|a|a|a|a|a|a|b"), rng);
         // The error for a missing or surplus ID has changed after Redis 7.0.
@@ -27,6 +31,11 @@ pub(super) const FAMILY: Family = Family {
     blank,
     described: "xackdel xdelex xnack",
 };
+
+/// Creates a stream of five entries. Four are pending in the group `g`, and two in `h`.
+const REFILL: &str = "local r = redis.call r('del', 'a') for i = 1, 5 do r('xadd', 'a', '0-*', 'f', 'v') end \
+    for i, g in ipairs{'h', 'g'} do r('xgroup', 'create', 'a', g, 0) \
+    r('xreadgroup', 'group', g, 'u', 'count', 2 * i, 'streams', 'a', '>') end";
 
 const FILLING: &str = "xadd A 0-* f v, xadd A 0-* f v, xgroup create A G 0 mkstream, \
     xreadgroup group G U count 2 streams A >";
