@@ -167,11 +167,13 @@ fn the_latest_expiry_time_survives_any_drift_of_the_wall_clock() {
         format!("expireat k {seconds} nx"),
         format!("set k v pxat {ms} get"),
         format!("once t getex k EXAT {seconds}"),
+        format!("increx k pxat {ms} enx"),
+        format!("msetex 2 k v pxat {ms} pxat {ms}"),
     ];
     for (line, unix_ms) in lines.iter().flat_map(|line| [(line, 995_000), (line, 1_005_000)]) {
         let mut keyspace = Keyspace::latest(1);
         set_wall_clock(&mut keyspace, unix_ms);
-        run(&mut keyspace, "set k v");
+        run(&mut keyspace, "set k 1");
         assert!(!run(&mut keyspace, line).starts_with('-'), "{line} at {unix_ms}");
         set_wall_clock(&mut keyspace, 1_010_000);
         assert_eq!(run(&mut keyspace, "pexpiretime k"), format!(":{ms}"), "{line} at {unix_ms}");
