@@ -250,7 +250,8 @@ fn an_older_token_takes_about_64_bytes_and_goes_in_small_steps() {
         add_reply(&mut keyspace, "small", 5);
     });
     assert!(added.bytes_current <= 68 * COUNT as i64, "{} bytes", added.bytes_current);
-    let copied = allocation_counter::measure(|| drop(keyspace.freeze()));
+    let mut copy = None;
+    let copied = allocation_counter::measure(|| copy = Some(keyspace.freeze()));
     assert!(copied.bytes_total < 1_000, "a copy takes {} bytes", copied.bytes_total);
     let freed = allocation_counter::measure(|| {
         while keyspace.next_cleanup_ms().is_some() {
@@ -258,6 +259,9 @@ fn an_older_token_takes_about_64_bytes_and_goes_in_small_steps() {
             keyspace.set_time(FIVE_MINUTES_MS);
             assert!((1..=4_000).contains(&(before - keyspace.token_count())));
         }
+        let mut copy = copy.expect("it was made");
+        let steps = std::iter::from_fn(|| copy.free_some().then_some(())).count();
+        assert!(steps >= COUNT / 40_000, "the copy is freed in {steps} steps");
     });
     assert!(added.bytes_current + freed.bytes_current < 2_000, "{added:?}, {freed:?}");
 }

@@ -91,7 +91,7 @@ struct Record {
 
 impl Element for Record {
     fn bytes(&self) -> usize {
-        0
+        size_of::<Record>()
     }
 }
 
