@@ -1,4 +1,4 @@
-/* The operations of `src/redis/script/engine/stack.rs` that Lua's API lacks. No error jumps out of them. */
+/* The operations of `src/redis/script/stack.rs` that Lua's API lacks. No error jumps out of them. */
 
 #define LUA_CORE
 
@@ -20,12 +20,18 @@ static void set(lua_State *L, void *unused) {
 int stack_set(lua_State *L) {
   Table *table = hvalue(L->top - 3);
   const TValue *key = L->top - 2;
-  int is_in_array = ttisnumber(key) && nvalue(key) >= 1 && nvalue(key) <= table->sizearray &&
-                    nvalue(key) == (int)nvalue(key);
-  if (!is_in_array) return luaD_pcall(L, set, NULL, savestack(L, key), 0);
+  int is_valid = ttisstring(key) || (ttisnumber(key) && nvalue(key) == nvalue(key));
+  int is_small = table->sizearray + sizenode(table) < 1 << 20;
+  if (!is_valid || !is_small) return luaD_pcall(L, set, NULL, savestack(L, key), 0);
   /* The usual case cannot fail. */
   lua_rawset(L, -3);
   return 0;
+}
+
+/* `lua_checkstack` without a limit. */
+void stack_reserve(lua_State *L, int count) {
+  luaD_checkstack(L, count);
+  if (L->ci->top < L->top + count) L->ci->top = L->top + count;
 }
 
 /* Returns 0 if the table at `position`, counted from 1, has nothing outside of its array part. */

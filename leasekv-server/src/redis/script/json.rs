@@ -1,11 +1,15 @@
 //! The Lua library `cjson`. Its output and error messages match those of Redis.
 
-use mlua::{IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
+use std::borrow::Cow;
+
+use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 use serde::{Deserialize, Serialize};
 
-use super::arguments::{Arguments, type_name};
+use super::arguments::Arguments;
+use super::error::ScriptError;
 use super::format;
 use super::host::{Account, Function, Host, return_string};
+use super::stack::{self, Item, RawStack, Table};
 
 /// The maximum nesting depth when encoding or decoding JSON, whatever a script sets.
 const MAX_DEPTH: usize = 1000;
@@ -158,38 +162,26 @@ fn encode(args: &Arguments, host: &Host) -> Result<MultiValue> {
         return Err(args.bad_argument(1, "expected 1 argument"));
     }
     let mut text = Vec::with_capacity(256);
-    write(args, host, args.get(1), 0, &mut text)?;
+    stack::read(args.lua, args.get(1), |value| write(args, host, value, 0, &mut text))?;
     return_string(args, host, &text)
 }
 
-fn write(args: &Arguments, host: &Host, value: &Value, depth: usize, to: &mut Vec<u8>) -> Result<()> {
+fn write(args: &Arguments, host: &Host, value: Item, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     host.budget.spend(VALUE_STEPS)?;
     host.budget.hold(to.len())?;
     let number = match value {
-        Value::Integer(number) => *number as f64,
-        Value::Number(number) => *number,
-        Value::Nil => {
+        Item::Number(number) => number,
+        Item::Nil | Item::Null => {
             to.extend_from_slice(b"null");
             return Ok(());
         }
-        value if value.is_null() => {
-            to.extend_from_slice(b"null");
+        Item::Boolean(value) => {
+            to.extend_from_slice(if value { b"true" } else { b"false" });
             return Ok(());
         }
-        Value::Boolean(value) => {
-            to.extend_from_slice(if *value { b"true" } else { b"false" });
-            return Ok(());
-        }
-        Value::String(text) => {
-            let text = text.as_bytes();
-            host.budget.spend_on_string(text.len())?;
-            return write_text(host, &text, to);
-        }
-        Value::Table(table) => return write_table(args, host, table, depth + 1, to),
-        other => {
-            let kind = type_name(other);
-            return Err(args.error(&format!("Cannot serialise {kind}: type not supported")));
-        }
+        Item::String(text) => return write_text(host, text, to),
+        Item::Table(table) => return write_table(args, host, table, depth + 1, to),
+        Item::Other(kind) => return Err(args.error(&format!("Cannot serialise {kind}: type not supported"))),
     };
     let settings = host.json.get();
     match number.is_finite() {
@@ -203,7 +195,7 @@ fn write(args: &Arguments, host: &Host, value: &Value, depth: usize, to: &mut Ve
     Ok(())
 }
 
-fn write_table(args: &Arguments, host: &Host, table: &Table, depth: usize, to: &mut Vec<u8>) -> Result<()> {
+fn write_table(args: &Arguments, host: &Host, table: Table, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     if depth > host.json.get().encoded_depth.min(MAX_DEPTH) {
         let what = if host.is_legacy() { "depth" } else { "nesting" };
         let text = format!("Cannot serialise, excessive {what} ({depth})");
@@ -216,53 +208,48 @@ fn write_table(args: &Arguments, host: &Host, table: &Table, depth: usize, to: &
             if index > 1 {
                 to.push(b',');
             }
-            let value: Value = table.raw_get(index)?;
-            write(args, host, &value, depth, to)?;
+            table.element(index.try_into().unwrap_or(i32::MAX), |value| write(args, host, value, depth, to))?;
         }
         to.push(b']');
         return Ok(());
     }
     to.push(b'{');
     let mut is_first = true;
-    for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair?;
+    table.pairs(|key, value| {
         if !is_first {
             to.push(b',');
         }
         is_first = false;
-        match &key {
-            Value::String(text) => {
-                let text = text.as_bytes();
-                host.budget.spend_on_string(text.len())?;
-                write_text(host, &text, to)?;
-            }
-            Value::Integer(_) | Value::Number(_) => {
+        match key {
+            Item::String(text) => write_text(host, text, to)?,
+            Item::Number(_) => {
                 to.push(b'"');
-                write(args, host, &key, depth, to)?;
+                write(args, host, key, depth, to)?;
                 to.push(b'"');
             }
             _ => {
-                let kind = type_name(&key);
+                let kind = key.type_name();
                 return Err(args.error(&format!("Cannot serialise {kind}: table key must be a number or string")));
             }
         }
         to.push(b':');
-        write(args, host, &value, depth, to)?;
-    }
+        write(args, host, value, depth, to)
+    })?;
     to.push(b'}');
     Ok(())
 }
 
 /// The length of the JSON array for a table; 0 if the table is empty or must be encoded as an object.
-fn array_len(args: &Arguments, host: &Host, table: &Table) -> Result<usize> {
+fn array_len(args: &Arguments, host: &Host, table: Table) -> Result<usize> {
     let (mut len, mut count) = (0, 0);
-    for pair in table.pairs::<Value, Value>() {
-        host.budget.spend(VALUE_STEPS)?;
-        match pair?.0 {
-            Value::Integer(index @ 1..) => len = len.max(index as usize),
-            _ => return Ok(0),
-        }
-        count += 1;
+    // The first key that is no index ends the search, with `None`.
+    let searched = table.pairs(|key, _| {
+        host.budget.spend(VALUE_STEPS).map_err(Some)?;
+        (len, count) = (len.max(key.as_index().ok_or(None)? as usize), count + 1);
+        Ok::<(), Option<ScriptError>>(())
+    });
+    if let Err(error) = searched {
+        return error.map_or(Ok(0), |error| Err(error.into()));
     }
     let settings = host.json.get();
     let ratio = settings.sparse_ratio;
@@ -274,6 +261,7 @@ fn array_len(args: &Arguments, host: &Host, table: &Table) -> Result<usize> {
 }
 
 fn write_text(host: &Host, text: &[u8], to: &mut Vec<u8>) -> Result<()> {
+    host.budget.spend_on_string(text.len())?;
     to.push(b'"');
     // Escapes can make a text six times as long.
     for part in text.chunks(1 << 16) {
@@ -285,6 +273,10 @@ fn write_text(host: &Host, text: &[u8], to: &mut Vec<u8>) -> Result<()> {
 }
 
 fn write_escaped(text: &[u8], to: &mut Vec<u8>) {
+    // This test has no branches, so it takes many bytes at a time.
+    if !text.iter().fold(false, |found, byte| found | matches!(byte, 0..32 | b'"' | b'\\' | b'/' | 127)) {
+        return to.extend_from_slice(text);
+    }
     for &byte in text {
         match byte {
             b'"' | b'\\' | b'/' => to.extend([b'\\', byte]),
@@ -309,7 +301,6 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
         return Err(args.error("JSON parser does not support UTF-16 or UTF-32"));
     }
     let mut reader = Reader {
-        lua: args.lua,
         text: &text,
         at: 0,
         budget: &*host.budget,
@@ -318,10 +309,11 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
         is_legacy: host.is_legacy(),
     };
     let found = reader.next();
-    let value = reader.value(found).and_then(|value| {
+    let value = stack::build(args.lua, |to| {
+        reader.value(found, to)?;
         let (end, at) = reader.next();
         match end {
-            Token::End => Ok(value),
+            Token::End => Ok(()),
             other => Err(DecodeError::unexpected("the end", &other, at)),
         }
     });
@@ -333,9 +325,9 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
 }
 
 #[derive(Debug)]
-enum Token {
+enum Token<'a> {
     Punctuation(u8),
-    Text(Vec<u8>),
+    Text(Cow<'a, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -344,7 +336,7 @@ enum Token {
     Invalid(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     /// The name of the token in error messages.
     fn name(&self) -> &'static str {
         match self {
@@ -383,7 +375,6 @@ impl<E: Into<mlua::Error>> From<E> for DecodeError {
 }
 
 struct Reader<'a> {
-    lua: &'a Lua,
     text: &'a [u8],
     at: usize,
     budget: &'a dyn Account,
@@ -392,9 +383,9 @@ struct Reader<'a> {
     is_legacy: bool,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
     /// Reads the next token. Returns it with its position.
-    fn next(&mut self) -> (Token, usize) {
+    fn next(&mut self) -> (Token<'a>, usize) {
         while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
@@ -431,7 +422,7 @@ impl Reader<'_> {
         (token, start)
     }
 
-    fn number(&mut self) -> Token {
+    fn number(&mut self) -> Token<'a> {
         let rest = &self.text[self.at..];
         let sign = usize::from(matches!(rest[0], b'-' | b'+'));
         match &rest[sign..] {
@@ -479,15 +470,20 @@ impl Reader<'_> {
         }
     }
 
-    fn string(&mut self, start: usize) -> (Token, usize) {
-        let mut text = Vec::new();
+    fn string(&mut self, start: usize) -> (Token<'a>, usize) {
         self.at += 1;
+        let rest = &self.text[self.at..];
+        if let Some(end) = memchr::memchr3(b'"', b'\\', 0, rest).filter(|end| rest[*end] == b'"') {
+            self.at += end + 1;
+            return (Token::Text(rest[..end].into()), start);
+        }
+        let mut text = Vec::new();
         loop {
             let rest = &self.text[self.at..];
             match *rest {
                 [b'"', ..] => {
                     self.at += 1;
-                    return (Token::Text(text), start);
+                    return (Token::Text(text.into()), start);
                 }
                 [] | [0, ..] => return (Token::Invalid("unexpected end of string"), self.at),
                 [b'\\', b'u', ..] => match escaped(rest) {
@@ -519,13 +515,14 @@ impl Reader<'_> {
         }
     }
 
-    fn value(&mut self, (token, at): (Token, usize)) -> std::result::Result<Value, DecodeError> {
+    /// Pushes the value that begins with `token`.
+    fn value(&mut self, (token, at): (Token, usize), to: &mut RawStack) -> std::result::Result<(), DecodeError> {
         self.budget.spend(VALUE_STEPS)?;
         match token {
-            Token::Text(text) => Ok(Value::String(self.lua.create_string(text)?)),
-            Token::Number(number) => Ok(Value::Number(number)),
-            Token::Boolean(value) => Ok(Value::Boolean(value)),
-            Token::Null => Ok(Value::NULL),
+            Token::Text(text) => to.push_string(&text),
+            Token::Number(number) => to.push_number(number),
+            Token::Boolean(value) => to.push_boolean(value),
+            Token::Null => to.push_null(),
             Token::Punctuation(begin @ (b'{' | b'[')) => {
                 self.depth += 1;
                 if self.depth > self.settings.decoded_depth.min(MAX_DEPTH) {
@@ -534,19 +531,19 @@ impl Reader<'_> {
                         "Found too many nested data structures ({depth}) at character {position}"
                     )));
                 }
-                let table = self.lua.create_table()?;
+                to.push_table(0, 0);
                 match begin {
-                    b'{' => self.object(&table)?,
-                    _ => self.array(&table)?,
+                    b'{' => self.object(to)?,
+                    _ => self.array(to)?,
                 }
                 self.depth -= 1;
-                Ok(Value::Table(table))
             }
-            other => Err(DecodeError::unexpected("value", &other, at)),
+            other => return Err(DecodeError::unexpected("value", &other, at)),
         }
+        Ok(())
     }
 
-    fn object(&mut self, table: &Table) -> std::result::Result<(), DecodeError> {
+    fn object(&mut self, to: &mut RawStack) -> std::result::Result<(), DecodeError> {
         let mut next = self.next();
         if let Token::Punctuation(b'}') = next.0 {
             return Ok(());
@@ -561,9 +558,10 @@ impl Reader<'_> {
                 return Err(DecodeError::unexpected("colon", &colon.0, colon.1));
             };
             let value = self.next();
-            let value = self.value(value)?;
+            to.push_string(&key);
+            self.value(value, to)?;
             self.budget.grow_table(len, false)?;
-            table.raw_set(self.lua.create_string(key)?, value)?;
+            to.set()?;
             len += 1;
             next = self.next();
             match next.0 {
@@ -576,15 +574,16 @@ impl Reader<'_> {
         }
     }
 
-    fn array(&mut self, table: &Table) -> std::result::Result<(), DecodeError> {
+    fn array(&mut self, to: &mut RawStack) -> std::result::Result<(), DecodeError> {
         let mut next = self.next();
         if let Token::Punctuation(b']') = next.0 {
             return Ok(());
         }
         for index in 1.. {
-            let value = self.value(next)?;
+            to.push_number(index as f64);
+            self.value(next, to)?;
             self.budget.grow_table(index - 1, true)?;
-            table.raw_set(index, value)?;
+            to.set()?;
             next = self.next();
             match next.0 {
                 Token::Punctuation(b']') => break,

@@ -17,6 +17,7 @@
 //! | `commands`, `replies` | the functions of `redis`, and the tables for error and status replies |
 //! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
 //! | `json`, `msgpack`, `structs` | the functions of `cjson`, `cmsgpack` and `struct` |
+//! | `stack` | safe access to Lua's stack |
 //! | `arguments`, `error` | the arguments and the errors of these functions |
 //!
 //! `math.random` gives each script other numbers. Settings of `collectgarbage` have no effect.
@@ -35,6 +36,7 @@ mod legacy;
 mod msgpack;
 mod numbers;
 mod replies;
+mod stack;
 mod structs;
 
 use std::borrow::Cow;

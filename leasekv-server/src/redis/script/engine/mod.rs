@@ -9,7 +9,7 @@
 //! | `functions`, `functions.lua` | loads libraries of functions, and calls those |
 //! | `library`, `library.lua` | the global variables and functions that scripts can use |
 //! | `meter` | the limits of time and memory |
-//! | `stack` | safe access to Lua's stack |
+//! | `stack` | Lua's stack with the meter |
 //! | `values` | converts arguments, replies and results |
 
 mod calls;

@@ -1,55 +1,23 @@
-//! Lua's stack, through which values pass without the handle and the allocation that `mlua` needs for each.
+//! The [stack](RawStack) of a state with a meter, and functions that work on it directly.
 //!
-//! Lua raises an error by a jump over stack frames, which must never be frames of Rust. So nothing here raises one:
-//!
-//! - Creating a value cannot fail. The allocator aborts, the meter refuses memory only while a script has control, and
-//!   `build.rs` makes the collector catch the errors of finalizers.
-//! - What can fail is caught in C: calls by `lua_pcall`, and changes of tables by `lua/stack.c`.
-//! - A [`function`] that fails returns its error, and Lua raises it afterwards: see [`Meter::raise`].
+//! A [`function`] that fails returns its error, and Lua raises it afterwards: see [`Meter::raise`].
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
-use std::marker::PhantomData;
+use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 
-use mlua::{Function, RegistryKey, ffi, lua_State};
+use mlua::{Function, ffi, lua_State};
 
 use super::meter::{Meter, MeteredLua};
 use crate::redis::script::error::ScriptError;
-
-unsafe extern "C" {
-    fn stack_set(state: *mut lua_State) -> c_int;
-    fn stack_may_have_fields(state: *mut lua_State, position: c_int) -> c_int;
-}
+use crate::redis::script::stack::RawStack;
+pub(super) use crate::redis::script::stack::{Item, Table};
 
 /// The stack of a function that Lua has called, or that of the main thread between two scripts.
-///
-/// Its methods panic if it lacks the values that they need.
 pub(super) struct Stack<'a> {
-    state: *mut lua_State,
+    raw: RawStack<'a>,
     meter: &'a Meter,
-    len: c_int,
-    /// The length up to which Lua has promised room.
-    capacity: c_int,
-}
-
-/// A value on the stack, which keeps it from the collector.
-#[derive(Clone, Copy)]
-pub(super) enum Item<'a> {
-    Nil,
-    Boolean(bool),
-    Number(f64),
-    String(&'a [u8]),
-    Table(Table<'a>),
-    Other,
-}
-
-/// A table on the stack. Its methods call no metamethods. They push a value for as long as `visit` runs.
-#[derive(Clone, Copy)]
-pub(super) struct Table<'a> {
-    state: *mut lua_State,
-    position: c_int,
-    stack: PhantomData<&'a Stack<'a>>,
 }
 
 /// Makes a function for Lua. `body` finds the arguments on the stack, and pushes one value. That is the result if it
@@ -67,7 +35,7 @@ where
         if meter.leave_script(|| body(&mut stack)) != Some(true) {
             meter.raise();
         }
-        stack.len.min(1)
+        stack.items().len().min(1) as c_int
     }
     let shared = Rc::new((Rc::clone(&state.meter), body));
     let address = Rc::as_ptr(&shared).cast_mut().cast();
@@ -85,227 +53,41 @@ where
 pub(super) fn with_main<R>(state: &MeteredLua, work: impl FnOnce(&mut Stack<'_>) -> R) -> R {
     // SAFETY: `state` owns the thread. If `work` also uses `mlua`, that leaves the stack as it has found it.
     let mut stack = unsafe { Stack::new(state.meter.main_thread(), &state.meter) };
-    assert_eq!(stack.len, 0, "the stack is not in use");
+    assert_eq!(stack.items().len(), 0, "the stack is not in use");
     let result = work(&mut stack);
     // SAFETY: As above.
-    unsafe { ffi::lua_settop(stack.state, 0) };
+    unsafe { ffi::lua_settop(state.meter.main_thread(), 0) };
     result
-}
-
-/// Makes room for `count` more values.
-///
-/// # Safety
-/// `state` must be valid.
-unsafe fn reserve(state: *mut lua_State, count: c_int) {
-    // SAFETY: The caller vouches for `state`.
-    assert!(unsafe { ffi::lua_checkstack(state, count) } != 0, "the stack of a state with a meter has no limit");
-}
-
-/// # Safety
-/// The stack of `state` must have a value at `position`, counted from 1, and keep it there for `'a`.
-unsafe fn item<'a>(state: *mut lua_State, position: c_int) -> Item<'a> {
-    // SAFETY: Each value is read as what it is, so Lua converts nothing. It never moves a string.
-    unsafe {
-        match ffi::lua_type(state, position) {
-            ffi::LUA_TNIL => Item::Nil,
-            ffi::LUA_TBOOLEAN => Item::Boolean(ffi::lua_toboolean(state, position) != 0),
-            ffi::LUA_TNUMBER => Item::Number(ffi::lua_tonumber(state, position)),
-            ffi::LUA_TSTRING => {
-                let mut len = 0;
-                let start = ffi::lua_tolstring(state, position, &raw mut len);
-                Item::String(std::slice::from_raw_parts(start.cast(), len))
-            }
-            ffi::LUA_TTABLE => Item::Table(Table { state, position, stack: PhantomData }),
-            _ => Item::Other,
-        }
-    }
 }
 
 impl<'a> Stack<'a> {
     /// # Safety
-    /// `state` must be valid for `'a` and have this meter. Nothing else may change its stack meanwhile.
+    /// As for [`RawStack::new`], and `state` must have this meter.
     unsafe fn new(state: *mut lua_State, meter: &'a Meter) -> Stack<'a> {
         // SAFETY: The caller vouches for `state`.
-        let len = unsafe { ffi::lua_gettop(state) };
-        Stack { state, meter, len, capacity: len + ffi::LUA_MINSTACK }
+        Stack { raw: unsafe { RawStack::new(state) }, meter }
     }
 
     pub(super) fn meter(&self) -> &'a Meter {
         self.meter
     }
 
-    /// All values, beginning at the bottom.
-    pub(super) fn items(&self) -> impl ExactSizeIterator<Item = Item<'_>> {
-        // SAFETY: The values stay while `self` is borrowed.
-        (0..self.len).map(|index| unsafe { item(self.state, index + 1) })
-    }
-
-    /// The value that has `depth` others above it.
-    pub(super) fn peek(&self, depth: u8) -> Item<'_> {
-        assert!(self.len > depth.into());
-        // SAFETY: The value exists, and stays while `self` is borrowed.
-        unsafe { item(self.state, self.len - c_int::from(depth)) }
-    }
-
-    /// Counts one more value, and makes room for it. The caller must push it.
-    fn grow(&mut self) -> *mut lua_State {
-        if self.len >= self.capacity {
-            // SAFETY: The state is valid.
-            unsafe { reserve(self.state, ffi::LUA_MINSTACK) };
-            self.capacity = self.len + ffi::LUA_MINSTACK;
-        }
-        self.len += 1;
-        self.state
-    }
-
-    pub(super) fn push_nil(&mut self) {
-        // SAFETY: `grow` makes room.
-        unsafe { ffi::lua_pushnil(self.grow()) }
-    }
-
-    pub(super) fn push_boolean(&mut self, value: bool) {
-        // SAFETY: `grow` makes room.
-        unsafe { ffi::lua_pushboolean(self.grow(), value.into()) }
-    }
-
-    pub(super) fn push_number(&mut self, number: f64) {
-        // SAFETY: `grow` makes room.
-        unsafe { ffi::lua_pushnumber(self.grow(), number) }
-    }
-
-    pub(super) fn push_string(&mut self, bytes: &[u8]) {
-        // SAFETY: `grow` makes room, and Lua copies the bytes.
-        unsafe { ffi::lua_pushlstring_(self.grow(), bytes.as_ptr().cast(), bytes.len()) }
-    }
-
-    /// Pushes a new table with room for so many elements and other fields.
-    pub(super) fn push_table(&mut self, elements: u16, fields: u8) {
-        // SAFETY: `grow` makes room, and no table of this size overflows.
-        unsafe { ffi::lua_createtable(self.grow(), elements.into(), fields.into()) }
-    }
-
-    pub(super) fn push_registered(&mut self, key: &RegistryKey) {
-        // SAFETY: `grow` makes room, and the registry is a table.
-        unsafe { ffi::lua_rawgeti_(self.grow(), ffi::LUA_REGISTRYINDEX, key.id()) }
-    }
-
-    /// Pushes the table of global variables.
-    pub(super) fn push_globals(&mut self) {
-        // SAFETY: `grow` makes room.
-        unsafe { ffi::lua_pushvalue(self.grow(), ffi::LUA_GLOBALSINDEX) }
-    }
-
-    pub(super) fn pop(&mut self) {
-        assert!(self.len > 0);
-        self.len -= 1;
-        // SAFETY: The stack only gets shorter.
-        unsafe { ffi::lua_settop(self.state, self.len) }
-    }
-
-    /// Replaces a table and a key by the table's value for that key.
-    pub(super) fn get(&mut self) {
-        assert!(matches!(self.peek(1), Item::Table(_)));
-        self.len -= 1;
-        // SAFETY: The values were checked.
-        unsafe {
-            ffi::lua_rawget_(self.state, -2);
-            ffi::lua_remove(self.state, -2);
-        }
-    }
-
-    /// Pops a key and a value, and stores them in the table below.
-    pub(super) fn set(&mut self) -> Result<(), ScriptError> {
-        assert!(matches!(self.peek(2), Item::Table(_)));
-        self.len -= 2;
-        // SAFETY: The values were checked.
-        let status = unsafe { stack_set(self.state) };
-        self.check(status)
-    }
-
     /// Replaces a function and its arguments by so many of its results. It runs as a part of the script.
     pub(super) fn call(&mut self, arguments: u8, results: u8) -> Result<(), ScriptError> {
-        assert!(self.len > arguments.into() && results <= arguments + 1);
-        self.len -= c_int::from(arguments) + 1;
-        // SAFETY: The values exist, and the results need no more room than they have.
-        let call = || unsafe { ffi::lua_pcall(self.state, arguments.into(), results.into(), 0) };
-        let status = self.meter.enter_script(call);
-        self.check(status)?;
-        self.len += c_int::from(results);
-        Ok(())
-    }
-
-    /// Pops the error that a protected call has pushed, if its status is not 0.
-    fn check(&mut self, status: c_int) -> Result<(), ScriptError> {
-        if status == 0 {
-            return Ok(());
-        }
-        self.len += 1;
-        let error = self.error();
-        self.pop();
-        Err(error)
-    }
-
-    /// The error on top of the stack, which Lua itself has raised. Such errors are strings.
-    pub(super) fn error(&self) -> ScriptError {
-        ScriptError::Text(match self.peek(0) {
-            Item::String(text) => text.to_vec(),
-            _ => b"unknown error".to_vec(),
-        })
+        self.meter.enter_script(|| self.raw.call(arguments, results))
     }
 }
 
-impl Table<'_> {
-    /// Whether it may have a key that is a string. This is much quicker than looking one up.
-    pub(super) fn may_have_fields(self) -> bool {
-        // SAFETY: There is a table at this position.
-        unsafe { stack_may_have_fields(self.state, self.position) != 0 }
-    }
+impl<'a> Deref for Stack<'a> {
+    type Target = RawStack<'a>;
 
-    pub(super) fn field<R>(self, name: &str, visit: impl FnOnce(Item<'_>) -> R) -> R {
-        // SAFETY: There is a table at this position, and room for the value.
-        unsafe {
-            reserve(self.state, 1);
-            ffi::lua_pushlstring_(self.state, name.as_ptr().cast(), name.len());
-            ffi::lua_rawget_(self.state, self.position);
-            self.visit_and_pop(visit)
-        }
+    fn deref(&self) -> &RawStack<'a> {
+        &self.raw
     }
+}
 
-    pub(super) fn element<R>(self, index: c_int, visit: impl FnOnce(Item<'_>) -> R) -> R {
-        // SAFETY: There is a table at this position, and room for the value.
-        unsafe {
-            reserve(self.state, 1);
-            ffi::lua_rawgeti_(self.state, self.position, index);
-            self.visit_and_pop(visit)
-        }
-    }
-
-    /// Visits each key with its value, until that fails.
-    pub(super) fn pairs<E>(self, mut visit: impl FnMut(Item<'_>, Item<'_>) -> Result<(), E>) -> Result<(), E> {
-        // SAFETY: There is a table at this position, and room for a key and a value. Nothing can add a key while the
-        // stack is borrowed, so `lua_next` finds the last one again.
-        unsafe {
-            reserve(self.state, 2);
-            ffi::lua_pushnil(self.state);
-            let key = ffi::lua_gettop(self.state);
-            let mut result = Ok(());
-            while result.is_ok() && ffi::lua_next(self.state, self.position) != 0 {
-                result = self.visit_and_pop(|value| visit(item(self.state, key), value));
-            }
-            ffi::lua_settop(self.state, key - 1);
-            result
-        }
-    }
-
-    /// # Safety
-    /// The caller must have pushed a value.
-    unsafe fn visit_and_pop<R>(self, visit: impl FnOnce(Item<'_>) -> R) -> R {
-        // SAFETY: `visit` cannot keep the value. It can only push others, and pop those again.
-        unsafe {
-            let top = ffi::lua_gettop(self.state);
-            let result = visit(item(self.state, top));
-            ffi::lua_settop(self.state, top - 1);
-            result
-        }
+impl DerefMut for Stack<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.raw
     }
 }

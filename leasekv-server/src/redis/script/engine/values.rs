@@ -167,7 +167,7 @@ impl Writer<'_, '_> {
                 self.table(table)?;
                 self.depth -= 1;
             }
-            Item::Boolean(false) | Item::Nil | Item::Other => self.reply.null(),
+            Item::Boolean(false) | Item::Nil | Item::Null | Item::Other(_) => self.reply.null(),
         }
         self.meter.hold(self.reply.position() - self.start)
     }
