@@ -11,6 +11,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
+
 use super::kernel::{read_status, size_in};
 use super::machine::MemoryLimits;
 use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, ProcessMemory};
@@ -18,6 +20,8 @@ use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, ProcessMemory};
 /// An upper bound on how fast a process can take memory.
 const BYTES_PER_MICROSECOND: u128 = 16 << 10;
 const MEASURING_INTERVAL: Duration = Duration::from_millis(1);
+/// The longest tick of a kernel.
+const COARSE_LAG: Duration = Duration::from_millis(10);
 
 /// The part of a limit that no request may use. It is for what is not checked beforehand: one more value, the buffers for
 /// the disk and the peers, and the kernel's share.
@@ -62,6 +66,8 @@ impl Sizes {
 struct Measurement {
     sizes: Sizes,
     at: Instant,
+    /// The same by [`coarse_time`].
+    coarse_at: Duration,
     /// Whether free memory was returned to the system just before.
     follows_release: bool,
 }
@@ -77,19 +83,31 @@ impl Gauge {
     /// Create it before the keys are loaded. Returns `None` if the system does not tell the process's size.
     pub(crate) fn new(limits: MemoryLimits) -> Option<Gauge> {
         let sizes = Sizes::read()?;
-        let last = Mutex::new(Measurement { sizes, at: Instant::now(), follows_release: false });
+        let last = Mutex::new(Measurement::of(sizes, false));
         Some(Gauge { limits, at_start: sizes, last })
     }
 }
 
+/// Reads a clock that is several times cheaper than [`Instant`], and lags by up to [`COARSE_LAG`].
+fn coarse_time() -> Duration {
+    #[cfg(target_os = "linux")]
+    const SOURCE: ClockId = ClockId::MonotonicCoarse;
+    #[cfg(not(target_os = "linux"))]
+    const SOURCE: ClockId = ClockId::Monotonic;
+    Duration::try_from(clock_gettime(SOURCE)).unwrap_or_default()
+}
+
 impl Measurement {
+    fn of(sizes: Sizes, follows_release: bool) -> Measurement {
+        Measurement { sizes, at: Instant::now(), coarse_at: coarse_time(), follows_release }
+    }
+
     fn repeat(&mut self, releases: bool) {
         if releases {
             mimalloc::collect(true);
         }
         // Reading fails if the process has no file descriptor left.
-        *self =
-            Measurement { sizes: Sizes::read().unwrap_or(self.sizes), at: Instant::now(), follows_release: releases };
+        *self = Measurement::of(Sizes::read().unwrap_or(self.sizes), releases);
     }
 }
 
@@ -102,9 +120,15 @@ impl ProcessMemory for Gauge {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let room = |it: &Measurement| it.sizes.room(wanted, self.limits, self.at_start);
         let spare = |it: &Measurement| usize::try_from(room(it)).ok()?.checked_sub(wanted);
+        let spare_bytes = spare(&last);
+        let may_be_used_up =
+            |age: Duration| spare_bytes.is_none_or(|it| age.as_micros() * BYTES_PER_MICROSECOND > it as u128);
+        // Each command of a script asks several times.
+        if !may_be_used_up(coarse_time().saturating_sub(last.coarse_at) + COARSE_LAG) {
+            return room(&last);
+        }
         let age = last.at.elapsed();
-        let may_be_used_up = spare(&last).is_none_or(|bytes| age.as_micros() * BYTES_PER_MICROSECOND > bytes as u128);
-        if age >= MEASURING_INTERVAL && may_be_used_up {
+        if age >= MEASURING_INTERVAL && may_be_used_up(age) {
             last.repeat(false);
         }
         // Freed memory stays resident for up to two seconds. It must not cause a refusal.
