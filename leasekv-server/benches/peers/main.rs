@@ -8,6 +8,7 @@
 //! | `uses` | locks, a rate limiter, transactions and BullMQ, beside those three Valkeys |
 //! | `uses-alone` | the same with one server each, in pipelines |
 //! | `standalone` | pipelines and job queues at the standalone port, beside one Valkey |
+//! | `reads` | quorum reads at each port, beside reads by the lease and one Valkey |
 //! | `tradeoffs` | latency with one connection, failovers, and 5 million keys |
 //! | `syncs` | latency with syncs of 2 and 10 ms |
 //! | `distance` | latency with round trips of 2 and 40 ms between the servers |
@@ -24,7 +25,7 @@
 //! - The variable `BENCH_ONLY` selects the shapes, or the events of `pauses`, whose names contain its text.
 //!
 //! This program starts and stops the servers. They use free ports of 127.0.0.1 and temporary directories. It needs
-//! `valkey-server` in `PATH`, and for `standalone` and `tradeoffs` also `redis-benchmark`.
+//! `valkey-server` in `PATH`, and for `standalone`, `reads` and `tradeoffs` also `redis-benchmark`.
 //!
 //! Other processes may disturb a measurement. So the systems take turns in several rounds, and the results are medians.
 //! All systems get the same load, on connections to their leader.
@@ -40,6 +41,7 @@ mod outage;
 mod pauses;
 #[allow(dead_code, reason = "the unit tests of the keyspace's size use the rest")]
 mod points;
+mod reads;
 mod replicas;
 mod resp;
 mod shapes;
@@ -58,10 +60,11 @@ use replicas::Part;
 use systems::Kind;
 
 /// The parts that also run without Valkey. Those that compare with it then use Redis.
-const PARTS: [(&str, Part); 7] = [
+const PARTS: [(&str, Part); 8] = [
     ("outage", |_| outage::measure()),
     ("startup", |_| startup::measure()),
     ("standalone", standalone::pipelines),
+    ("reads", reads::measure),
     ("tradeoffs", standalone::tradeoffs),
     ("shapes", |_| shapes::measure()),
     ("aging", |_| aging::measure()),

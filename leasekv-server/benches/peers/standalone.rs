@@ -13,33 +13,33 @@ use crate::systems::{Kind, System, synced_peer};
 use crate::table::{median, rounded};
 
 const ROUNDS: usize = 7;
-const KEYS: u64 = 100_000;
+pub(crate) const KEYS: u64 = 100_000;
 const MANY_KEYS: u64 = 5_000_000;
 /// The length of the first run of a load, from whose rate the length of the others is computed.
 const FIRST_PIPELINES: u64 = 2_000;
 const JOBS_PER_SECOND: f64 = 2_000.0;
 const SCRIPT: &str = "redis.call('hincrby',KEYS[1],'n',1) redis.call('set',KEYS[2],ARGV[1]) return 1";
 /// The keys that `redis-benchmark` reads and writes. [`System::fill`] sets the same ones.
-const KEY: &str = "key:__rand_int__";
+pub(crate) const KEY: &str = "key:__rand_int__";
 
 /// A load of `redis-benchmark`.
 #[derive(Clone, Copy)]
-struct Load<'a> {
-    command: &'a [&'a str],
-    connections: u64,
-    pipeline: u64,
-    keys: u64,
-    is_at_follower: bool,
+pub(crate) struct Load<'a> {
+    pub(crate) command: &'a [&'a str],
+    pub(crate) connections: u64,
+    pub(crate) pipeline: u64,
+    pub(crate) keys: u64,
+    pub(crate) address: Address,
 }
 
 impl<'a> Load<'a> {
     fn pipelined(command: &'a [&'a str]) -> Load<'a> {
-        Load { command, connections: 64, pipeline: 16, keys: KEYS, is_at_follower: false }
+        Load { command, connections: 64, pipeline: 16, keys: KEYS, address: at_leader }
     }
 
     /// Returns the requests per second, and the processor time of all servers for one request in microseconds.
     fn run(self, system: &System, requests: u64) -> [f64; 2] {
-        let port = address(system, self.is_at_follower).port().into();
+        let port = (self.address)(system).port().into();
         let options =
             [("-p", port), ("-c", self.connections), ("-P", self.pipeline), ("-r", self.keys), ("-n", requests)];
         let mut command = Command::new("redis-benchmark");
@@ -55,7 +55,7 @@ impl<'a> Load<'a> {
     }
 
     /// Runs the load for about `duration` on each system in each round.
-    fn compare(self, systems: &mut [System], duration: Duration) -> [Figures; 2] {
+    pub(crate) fn compare(self, systems: &mut [System], duration: Duration) -> [Figures; 2] {
         let least = FIRST_PIPELINES * self.pipeline;
         let mut rates: Vec<f64> = systems.iter().map(|system| self.run(system, least)[0]).collect();
         take_turns(systems, ROUNDS, |position, system| {
@@ -66,9 +66,16 @@ impl<'a> Load<'a> {
     }
 }
 
-fn address(system: &System, is_at_follower: bool) -> SocketAddr {
+/// Chooses the server and the port that get a load.
+pub(crate) type Address = fn(&System) -> SocketAddr;
+
+pub(crate) fn at_leader(system: &System) -> SocketAddr {
+    system.standalone_addresses()[system.leader()]
+}
+
+pub(crate) fn at_follower(system: &System) -> SocketAddr {
     let all = system.standalone_addresses();
-    all[(system.leader() + usize::from(is_at_follower)) % all.len()]
+    all[(system.leader() + 1) % all.len()]
 }
 
 /// A figure of each system in each round.
@@ -167,7 +174,7 @@ fn run_jobs(address: SocketAddr, jobs: u32) -> [f64; 2] {
 pub(crate) fn job_rates(systems: &mut [System], rounds: usize, duration: Duration) -> [Figures; 2] {
     take_turns(systems, rounds, |_, system| {
         let (before, count) = (system.processor_time(), (JOBS_PER_SECOND * duration.as_secs_f64()).ceil());
-        let [jobs, seconds] = run_jobs(address(system, false), count as u32);
+        let [jobs, seconds] = run_jobs(at_leader(system), count as u32);
         [jobs / seconds, (system.processor_time() - before).as_secs_f64() * 1e6 / jobs]
     })
 }
@@ -179,10 +186,9 @@ pub(crate) fn pipelines(duration: Duration) -> Table {
     let value = "x".repeat(256);
     let (get, set) = (["GET", KEY], ["SET", KEY, &value]);
     let script = ["EVAL", SCRIPT, "2", "hash:__rand_int__", KEY, &value];
-    let at_follower = Load { is_at_follower: true, ..Load::pipelined(&get) };
     for (what, load, wanted) in [
         ("GET/s at the leader", Load::pipelined(&get), ["at least 1.0", ""]),
-        ("GET/s at a follower", at_follower, ["at least 0.7", ""]),
+        ("GET/s at a follower", Load { address: at_follower, ..Load::pipelined(&get) }, ["at least 0.7", ""]),
         ("SET/s", Load::pipelined(&set), ["at least 0.6", "at most 2.6"]),
         ("scripts/s", Load::pipelined(&script), ["at least 0.45", ""]),
     ] {
@@ -206,8 +212,8 @@ pub(crate) fn tradeoffs(duration: Duration) -> Table {
 
     let mut systems = results.start(Kind::Leasekv, KEYS);
     for command in commands {
-        for (is_at_follower, member) in [(false, "the leader"), (true, "a follower")] {
-            let load = Load { connections: 1, pipeline: 1, is_at_follower, ..Load::pipelined(command) };
+        for (address, member) in [(at_leader as Address, "the leader"), (at_follower, "a follower")] {
+            let load = Load { connections: 1, pipeline: 1, address, ..Load::pipelined(command) };
             let [rates, _] = load.compare(&mut systems, duration / 4);
             let what = format!("one connection at {member}: mean latency of {}, µs", command[0]);
             results.add(&what, &rates.map(|rate| 1e6 / rate), "");

@@ -97,6 +97,8 @@ pub(crate) struct System {
     /// The addresses of leasekv's standalone ports; empty if it has none.
     standalone_addresses: Vec<SocketAddr>,
     pub(crate) program: String,
+    /// Further options of each server.
+    options: &'static [&'static str],
     processes: Vec<Child>,
     directory: TempDir,
 }
@@ -104,7 +106,7 @@ pub(crate) struct System {
 impl System {
     /// Starts the servers, and waits until there is a leader.
     pub(crate) fn start(kind: Kind) -> System {
-        System::start_program(kind, kind.program(), Vec::new(), Duration::ZERO)
+        System::start_program(kind, kind.program(), &[], Vec::new(), Duration::ZERO)
     }
 
     /// Starts leasekv from `program`, and waits until each server takes clients at its standalone port.
@@ -114,8 +116,18 @@ impl System {
 
     /// The same for any system, with this round trip between its servers.
     pub(crate) fn start_distant(kind: Kind, program: &str, round_trip: Duration) -> System {
+        System::start_with_options(kind, program, &[], round_trip)
+    }
+
+    /// The same with further options for each server.
+    pub(crate) fn start_with_options(
+        kind: Kind,
+        program: &str,
+        options: &'static [&'static str],
+        round_trip: Duration,
+    ) -> System {
         let ports = if matches!(kind, Kind::Leasekv | Kind::LeasekvAlone) { kind.servers() } else { 0 };
-        let system = System::start_program(kind, program, free_addresses(ports), round_trip);
+        let system = System::start_program(kind, program, options, free_addresses(ports), round_trip);
         let until = Instant::now() + TIMEOUT;
         while !system.standalone_addresses.iter().all(|address| TcpStream::connect(address).is_ok()) {
             assert!(Instant::now() < until, "a standalone port of {program} stays closed");
@@ -133,7 +145,13 @@ impl System {
         self.addresses[self.leader()]
     }
 
-    fn start_program(kind: Kind, program: &str, standalone_addresses: Vec<SocketAddr>, round_trip: Duration) -> System {
+    fn start_program(
+        kind: Kind,
+        program: &str,
+        options: &'static [&'static str],
+        standalone_addresses: Vec<SocketAddr>,
+        round_trip: Duration,
+    ) -> System {
         // Use Cargo's target directory, because the system's temporary directory may be in memory rather than on disk.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         let mut system = System {
@@ -142,6 +160,7 @@ impl System {
             relays: free_addresses(if round_trip.is_zero() { 0 } else { kind.servers() }),
             standalone_addresses,
             program: program.to_owned(),
+            options,
             processes: Vec::new(),
             directory: directory.expect("a directory"),
         };
@@ -205,7 +224,7 @@ impl System {
                     .arg(&data);
             }
         }
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.args(self.options).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().expect("it is installed")
     }
 
