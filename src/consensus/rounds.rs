@@ -20,6 +20,9 @@
 //! - A response without receipts. It refuses an append of an earlier term, whose time may be that of another process.
 //! - A learner's receipt.
 //!
+//! While reads are frequent, each round goes only to the quickest voters that complete a quorum. The others get one round in
+//! a millisecond, which also shows when they have become quicker.
+//!
 //! A round gives no lease and extends none. A new leader waits only for leases that rest on entries (`lease.rs`).
 //!
 //! # A follower's request can replace the round
@@ -274,6 +277,53 @@ mod tests {
             unanswered += pair.ask().len();
         }
         assert_eq!(unanswered, 16);
+    }
+
+    /// Lets the leader and its `followers` exchange messages at `now`. Only those that are `awake` get theirs. Returns the
+    /// receivers of the leader's messages.
+    fn exchange(leader: &mut Consensus<Put>, followers: &mut [Consensus<Put>], awake: &[Id], now: Time) -> Vec<Id> {
+        leader.advance(now);
+        leader.flush(now);
+        let sent = Vec::from_iter(leader.drain_outbox());
+        for sent in sent.iter().filter(|it| awake.contains(&it.to)) {
+            let follower = followers.iter_mut().find(|it| it.members().own_id() == sent.to).expect("a follower");
+            follower.receive(now, LEADER, sent.message.clone());
+            follower.drain_outbox().for_each(|it| _ = leader.receive(now, sent.to, it.message));
+        }
+        sent.iter().map(|it| it.to).collect()
+    }
+
+    #[test]
+    fn frequent_rounds_go_to_a_quorum_and_to_another_voter_within_a_millisecond_of_a_stall() {
+        let (all, step) = ([1, 2, 3].map(Id), Duration::from_micros(100));
+        let [mut leader, mut followers @ ..] = all.map(|id| {
+            let peers = Vec::from_iter(all.into_iter().filter(|it| *it != id));
+            let mut replica = Consensus::new(id, &peers, Options::default(), id.0.into(), Time::ZERO);
+            replica.rely_on_links();
+            replica
+        });
+        let mut now = Time::ZERO + Duration::from_secs(2);
+        (0..10).for_each(|_| _ = exchange(&mut leader, &mut followers, &all, now));
+        let mut receivers = Vec::new();
+        for _ in 0..100 {
+            leader.request_round(now);
+            receivers.extend(exchange(&mut leader, &mut followers, &all, now + step));
+            assert!(leader.has_confirmed(now));
+            now = now + step;
+        }
+        assert_eq!(receivers.len(), 100 + 10);
+
+        let (read, quickest) = (now, receivers[receivers.len() - 1]);
+        let awake = Vec::from_iter(all.into_iter().filter(|it| *it != quickest));
+        leader.request_round(read);
+        while !leader.has_confirmed(read) {
+            now = leader.deadline();
+            assert!(now <= read + Duration::from_millis(1));
+            exchange(&mut leader, &mut followers, &awake, now);
+        }
+        leader.request_round(now);
+        assert_eq!(exchange(&mut leader, &mut followers, &awake, now + step).len(), 1);
+        assert!(leader.has_confirmed(now), "the other voter is now the quickest");
     }
 
     #[test]
