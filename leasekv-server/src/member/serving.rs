@@ -26,12 +26,14 @@ use super::clients::{
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
+use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::returns::is_plain_pop;
 use crate::redis::keyspace::waiting::empty_poll;
 use crate::redis::op::Op;
+use crate::redis::packed::unpack_own;
 use crate::redis::rights::Requester;
-use crate::redis::{Error, LogVersion, unpack};
+use crate::redis::{Error, LogVersion};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -248,10 +250,15 @@ impl Member {
     /// Once the leadership is confirmed for the oldest request that waits for a round, routes all such requests again.
     pub(super) fn resume_confirmed(&mut self) {
         if self.requests.has_confirmed(&self.core) {
-            let (all, departed) = self.requests.take_unconfirmed(&mut self.clients);
-            for (request, args) in all {
-                let (args, _) = unpack(&args).expect("this process packed the request");
-                self.serve(request, &args);
+            let (mut all, departed) = self.requests.take_unconfirmed(&mut self.clients);
+            for count in 0..all.len() {
+                if count % PREFETCHED_REQUESTS == 0 {
+                    let next = all.iter().take(PREFETCHED_REQUESTS);
+                    let next = next.take_while(|(request, _)| is_confirmed(request.arrived_at, &self.core));
+                    self.keyspace().prefetch_requests(next.map(|(request, args)| (request.spec, unpack_own(args))));
+                }
+                let (request, args) = all.pop_front().expect("it was counted");
+                self.serve(request, &unpack_own(&args));
             }
             departed.into_iter().for_each(|connection| _ = self.clients.remove(connection));
         }
@@ -289,7 +296,7 @@ impl Member {
         self.core.set_clock(now);
         self.update_leadership();
         for (request, args) in self.clients.paused.take(connection) {
-            let (args, _) = unpack(&args).expect("this process packed the request");
+            let args = unpack_own(&args);
             self.dispatch(Submitted { arrived_at: now, ..request }, &args, true);
         }
     }
@@ -302,7 +309,7 @@ impl Member {
     /// Retries blocking requests, such as `BLPOP`, with the current time as their arrival time.
     pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
-            let (args, _) = unpack(&args).expect("this process packed the request");
+            let args = unpack_own(&args);
             if request.is_write() && self.clients.path(&request).0 == RequestPath::Forwarded {
                 self.forwarding.origin.note_popping(self.core.keyspace().key_ids(request.spec, &args));
             }
@@ -335,7 +342,7 @@ impl Member {
         let blocked = self.clients.take_blocked_direct();
         self.wake(blocked);
         for (request, args) in again {
-            let (args, _) = unpack(&args).expect("this process packed the request");
+            let args = unpack_own(&args);
             self.serve(request, &args);
         }
         self.requests.sort_held();

@@ -48,6 +48,14 @@ pub(crate) fn unpack_next(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
     Some((args, rest))
 }
 
+/// Decodes a request that this process has packed.
+#[inline]
+pub(crate) fn unpack_own(bytes: &[u8]) -> Args<'_> {
+    let mut args = Args::new();
+    unpack_with(bytes, |arg| args.push(arg)).expect("this process packed the request");
+    args
+}
+
 /// Like [`unpack`], but passes the words to `take`, which saves moving an [`Args`]. Returns `None` if the request is not
 /// complete; `take` may then have got some of its words.
 #[inline]
@@ -84,6 +92,11 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
         }
     }
     None
+}
+
+/// The capacity to reserve for packing a request. It is quick to compute, and enough unless several arguments are long.
+pub(crate) fn packed_capacity(args: &[&[u8]]) -> usize {
+    args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4
 }
 
 /// The length of a request once it is packed.

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use crate::redis::packed::packed_capacity;
 use crate::redis::rights::Requester;
 use crate::redis::statistics::Timer;
 use crate::redis::{Group, Keyspace, Kind, Protocol, Reply, Spec, pack};
@@ -162,7 +163,7 @@ impl Submitted {
 pub(crate) type Packed = (Submitted, Vec<u8>);
 
 pub(super) fn packed(request: Submitted, args: &[&[u8]]) -> Packed {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(packed_capacity(args));
     pack(args, &mut bytes);
     (request, bytes)
 }

@@ -42,7 +42,9 @@ impl Unconfirmed {
 
     pub(super) fn push(&mut self, (request, args): Packed) {
         self.latest_arrival = self.latest_arrival.max(Some(request.arrived_at));
-        self.connections.insert(request.connection);
+        if self.requests.back().is_none_or(|(last, _)| last.connection != request.connection) {
+            self.connections.insert(request.connection);
+        }
         self.bytes += args.len();
         self.requests.push_back((request, args));
     }

@@ -64,7 +64,7 @@ use crate::redis::keyspace::waiting::KeyId;
 use crate::redis::keyspace::{PREFETCHED_REQUESTS, padding_bytes};
 use crate::redis::marks::{DROPPED, Mark, Ticket};
 use crate::redis::op::Op;
-use crate::redis::packed::unpack_with;
+use crate::redis::packed::{packed_capacity, unpack_own};
 use crate::redis::{Args, Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
@@ -124,9 +124,7 @@ impl Pending {
 
     #[inline]
     fn args(&self) -> Args<'_> {
-        let mut args = Args::new();
-        unpack_with(&self.args, |arg| args.push(arg)).expect("this process packed the request");
-        args
+        unpack_own(&self.args)
     }
 }
 
@@ -250,7 +248,7 @@ impl Origin {
             role == Role::Write || request.follows_consumer_creation() || self.awaits_pop(&request, args, keyspace);
         let runs_at_log_position = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
         let mut packed = self.spare.pop().unwrap_or_default();
-        packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
+        packed.reserve_exact(packed_capacity(args));
         pack(args, &mut packed);
         if !runs_at_log_position
             && request.spec.may_block()
