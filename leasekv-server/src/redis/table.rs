@@ -374,20 +374,6 @@ impl Spec {
         matches!(spec.op, Op::Rename | Op::Renamenx | Op::Smove)
     }
 
-    /// The lowest log format version that this request needs. A transaction needs a version that supports every command
-    /// in it.
-    pub(crate) fn version_for(&self, args: &[&[u8]]) -> u32 {
-        match self.op {
-            Op::Exec => commands(split_prefix(args).1).map(|(spec, _)| spec.version).fold(self.version, u32::max),
-            _ => self.version,
-        }
-    }
-
-    /// The error reply for when this command needs a newer log format than the cluster uses.
-    pub(super) fn too_new_error(&self) -> Error {
-        Error::new(format!("ERR '{}' needs an upgrade of all members, and none may run with --hold-version", self.name))
-    }
-
     /// Whether the command needs log format version 3 or later, as the commands for hashes, sets and streams do.
     pub fn needs_types_version(&self) -> bool {
         LogVersion::new(self.version).has_types()

@@ -33,10 +33,7 @@ use super::request::{ConnectionId, Packed, Submitted, packed};
 use super::unconfirmed::Unconfirmed;
 use crate::member::log::{Batch, Core, Progress, is_confirmed};
 use crate::member::options::Options;
-use crate::redis::database::split_prefix;
-use crate::redis::op::Op;
-use crate::redis::transaction::commands;
-use crate::redis::{Error, LogVersion, find};
+use crate::redis::Error;
 use leasekv::consensus::{LogId, Time};
 
 /// A proposal whose first entry is in the log.
@@ -172,48 +169,6 @@ impl Requests {
         let proposals = take(&mut self.gathered);
         clients.finish_direct(proposals.iter().flat_map(|proposal| &proposal.requests));
         proposals
-    }
-
-    /// Rewrites each write of `proposal` that needs a newer log format than `version`, so that it fails when it is
-    /// applied.
-    ///
-    /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
-    /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
-    /// `ONCE` in the log. If the cluster's log version lacks the wrapped command, `ONCE` replies with an error, even on
-    /// a release that knows the command. The write thus keeps its position among its connection's replies.
-    pub(crate) fn refuse_too_new_writes(proposal: &mut Proposal, version: LogVersion) {
-        let is_too_new = |request: &Submitted, args: &[&[u8]]| {
-            request.is_write() && request.spec.version_for(args) > version.number()
-        };
-        if version.has_all_commands()
-            || !proposal.each(&proposal.writes).any(|(request, args)| is_too_new(request, &args))
-        {
-            return;
-        }
-        let gathered = take(proposal);
-        let once: [&[u8]; 2] = [b"once", b""];
-        for (request, args) in gathered.each(&gathered.writes) {
-            let mut request = request.clone();
-            match is_too_new(&request, &args) {
-                true => {
-                    // A transaction that is too new for the log format never runs. Keep only its first command that is
-                    // too new, because that command produces the error.
-                    let args = split_prefix(&args).1;
-                    let newer = match request.spec.op {
-                        Op::Exec => commands(args).find(|(spec, args)| spec.check_version(args, version).is_err()),
-                        _ => None,
-                    };
-                    let args = match (&newer, request.spec.op) {
-                        (Some((_, args)), _) => split_prefix(args).1,
-                        (None, Op::Exec) => &args[..1],
-                        (None, _) => args,
-                    };
-                    request.spec = find(once[0]).expect("the request begins with a known command");
-                    proposal.add(request, &[&once, args].concat());
-                }
-                false => proposal.add(request, &args),
-            }
-        }
     }
 
     /// Records that the first entry of `proposal` was proposed as `entry`. `unsent` are its further entries.
@@ -431,7 +386,7 @@ mod tests {
 
     use super::*;
     use crate::member::clients::{Interest, Outgoing};
-    use crate::redis::{Protocol, unpack};
+    use crate::redis::{Protocol, find, unpack};
     use leasekv::consensus::{Index, Term};
 
     const ENTRY: LogId = LogId { term: Term(1), index: Index(1) };

@@ -6,8 +6,9 @@
 //! their entry is full, or is due by [`Agenda::next_entry_at`]. [`has_room_after`] sets the upper limit for entries in
 //! flight.
 //!
-//! Most writes are logged unchanged. Four kinds first need a *trial*: expensive requests such as scripts, writes that
-//! may exceed a memory or disk limit, writes that may wake a blocked *pop* such as `BLPOP`, and flushes, which must
+//! Most writes are logged unchanged. Five kinds first need a *trial*: expensive requests such as scripts, writes that
+//! may exceed a memory or disk limit, writes that the log version lacks, which the trial refuses,
+//! writes that may wake a blocked *pop* such as `BLPOP`, and flushes, which must
 //! begin an entry. In a trial, the leader runs the requests, records their writes, and undoes them. The log then gets
 //! the recorded writes, the *outcome*. A large outcome is split into *parts*, one per entry.
 //!
@@ -256,10 +257,10 @@ impl Proposer {
             all.any(|writes| {
                 agenda.may_run_pops && may_serve_pops(writes, &clients.blocked, core.keyspace())
                     || core.keyspace().may_take_too_many(writes)
+                    || core.log_time.version().lacks_any_of(writes)
             })
         };
         let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !has_write_to_try() {
-            Requests::refuse_too_new_writes(&mut proposal, core.log_time.version());
             let start = mark_requests(&mut proposal);
             (proposal.logged, proposal.growth) = (start..proposal.writes.len(), proposal.growth + forwarded.growth);
             if proposal.requests.iter().any(|request| request.is_returnable) {

@@ -3,12 +3,8 @@
 use std::time::Duration;
 
 use super::outcomes::{Words, eval, exec, one, try_out, words};
-use crate::member::clients::{ConnectionId, Interest, Proposal, Requests, Submitted};
-use crate::member::{Batch, run_without_replies};
-use crate::redis::database::split_prefix;
-use crate::redis::transaction::EXEC_WRITES;
+use crate::redis::packed::pack;
 use crate::redis::{Keyspace, Kind, LogVersion, Protocol, Reply, RequestLimits, Spec, Stopwatch, look_up, table};
-use leasekv::consensus::Time;
 
 fn switch(keyspace: &mut Keyspace, version: LogVersion) {
     let mut clock = keyspace.clock();
@@ -71,34 +67,16 @@ fn a_trial_refuses_newer_commands_and_logs_nothing() {
 }
 
 #[test]
-fn a_leader_without_a_trial_logs_nothing_that_an_earlier_release_rejects() {
-    for version in [LogVersion::SCRIPT_FIXES, LogVersion::OUTCOMES] {
-        for (spec, request) in newer_requests().filter(|(spec, _)| spec.kind == Kind::Write) {
-            let elsewhere = [words("#3"), request.clone()].concat();
-            let transaction = exec(&[words("incr n"), elsewhere.clone()], &[]);
-            for (outer, form) in [(spec, request), (spec, elsewhere), (&EXEC_WRITES, transaction)] {
-                let submitted = Submitted {
-                    requester: None,
-                    only_checks: false,
-                    is_returnable: false,
-                    connection: ConnectionId(1),
-                    protocol: Protocol::Resp2,
-                    is_readonly: false,
-                    spec: outer,
-                    arrived_at: Time::ZERO,
-                    interest: Interest::default(),
-                };
-                let (mut proposal, mut keyspace) = (Proposal::default(), of_version(version));
-                proposal.add(submitted, &borrowed(&form));
-                Requests::refuse_too_new_writes(&mut proposal, version);
-                let entry = Batch { at_ms: 0, requests: proposal.writes.into() };
-                let logged: Words = entry.requests().flatten().map(Into::into).collect();
-                assert_eq!(split_prefix(&borrowed(&logged)).1[0], b"once");
-                let reply = run(&mut keyspace, &logged);
-                assert!(reply.starts_with(&format!("-ERR '{}' needs an upgrade", spec.name)), "{reply}");
-                run_without_replies(&mut keyspace, &entry);
-                assert_eq!(keyspace.bytes(), of_version(version).bytes());
-            }
+fn a_newer_write_gets_a_trial_wherever_it_is_in_a_request() {
+    for (spec, request) in
+        newer_requests().filter(|(spec, _)| spec.kind == Kind::Write && !spec.exists_in(LogVersion::OLDEST_SERVED))
+    {
+        let behind = |line| [words(line), request.clone()].concat();
+        for form in [request.clone(), behind("#3"), behind("once t"), exec(&[words("incr n"), behind("#3")], &[])] {
+            let mut writes = Vec::new();
+            [words("incr n"), form].iter().for_each(|it| pack(&borrowed(it), &mut writes));
+            let lacks = |version| LogVersion::new(version).lacks_any_of(&writes);
+            assert!(lacks(spec.version - 1) && !lacks(spec.version), "{}", spec.name);
         }
     }
 }

@@ -133,6 +133,12 @@ fn options<'a>(words: &[&'a [u8]], version: LogVersion) -> Result<Options<'a>, E
     Ok(options)
 }
 
+/// Whether the options of a SET are valid only from log version 9 on.
+pub(crate) fn has_option_of_8(args: &[&[u8]]) -> bool {
+    let is_valid = |version| options(args.get(3..).unwrap_or_default(), version).is_ok();
+    !is_valid(LogVersion::OLDEST_SERVED) && is_valid(LogVersion::REDIS_8)
+}
+
 pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (key, value) = (args[1], args[2]);
     if args.len() == 3 {
