@@ -86,6 +86,8 @@ pub(crate) enum Case {
     /// A member has got such a copy for the rest of the run.
     LastingCopy,
     ReadAtCutOffLeaderWithLease,
+    /// A newer command was refused, and has worked after the format upgrade.
+    FormatUpgrade,
     /// A TTL was checked after a new leader had taken the time from times of day.
     TtlAfterDowntime,
 }
@@ -148,6 +150,9 @@ impl LogReader {
             self.version = batch.version().unwrap_or(self.version);
             if !batch.writes().is_empty() && self.version < LogVersion::OLDEST_SERVED.number() {
                 return Err(format!("entry {} has a request in log version {}", self.last, self.version));
+            }
+            if LogVersion::new(self.version).lacks_any_of(batch.writes()) {
+                return Err(format!("entry {} has a request that log version {} lacks", self.last, self.version));
             }
             let record = batch.part().map(|(record, _)| record);
             match record {

@@ -17,7 +17,6 @@ use super::system::delays::Wait;
 use super::system::network::address;
 use super::system::{self, Directory, Events, Signals, Tick, Waker, enter, with_network};
 use crate::redis::Keyspace;
-use crate::redis::LogVersion;
 use crate::server::config::settings::Settings;
 use crate::server::event_loop::{Ending, Phase, Ports, SIGNALS, Server};
 use crate::server::process::clock::Clock;
@@ -113,12 +112,12 @@ impl Cluster {
         let initial_members = (0..founders).map(|it| (id(it), address(it, LISTEN_PORT).to_string())).collect();
         let identity = Identity { id: id(index), cluster: 1, seed: KEYSPACE_SEED, initial_members };
         let (mut settings, options) = (self.settings(index), self.options.clone());
+        settings.holds_version = self.plan.hold.is_some_and(|hold| index < hold.members && now < hold.until);
         let machine = &mut self.machines[index];
         let (process, _) = enter(machine.host, || {
             let (clock, directory) = (Clock::start(), Directory::new(metadata));
             let ports = Ports::bind(&mut settings).expect("the ports are free");
-            let node =
-                Node::new(&settings, clock, identity, directory, recovered, options, LogVersion::LATEST.number());
+            let node = Node::new(&settings, clock, identity, directory, recovered, options);
             let mut node = node.expect("it has left that directory itself");
             let record = node.record_start();
             node.member.set_quorum_reads(self.plan.has_quorum_reads);

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::coverage::{Case, Coverage};
 use super::health::Condition;
-use super::world::Plan;
+use super::world::{Hold, Plan};
 use super::{pick, play, play_many, seeds_from_env, system};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let short = Plan { is_short: true, has_connection_faults: true, ..base };
     let (has_standalone, has_scripts) = (rng.random_bool(0.6), rng.random_bool(0.5));
     let has_locks = !has_scripts && rng.random_bool(0.3);
-    match Kind::of(seed) {
+    let plan = match Kind::of(seed) {
         Kind::Dense => Plan {
             has_standalone,
             has_scripts,
@@ -100,7 +100,10 @@ pub(super) fn plan(seed: u64) -> Plan {
             let has_quorum_reads = base.has_quorum_reads && lease.is_none();
             Plan { has_standalone, has_scripts, has_locks, has_connection_faults, lease, has_quorum_reads, ..base }
         }
-    }
+    };
+    let hold =
+        Hold { members: pick(&[1, 1, plan.members], rng), until: Duration::from_millis(rng.random_range(1..2_500)) };
+    Plan { hold: (plan.is_varied && rng.random_bool(0.25)).then_some(hold), ..plan }
 }
 
 /// Asserts that no run has a violation. Returns the cases that they have met.

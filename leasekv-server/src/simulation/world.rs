@@ -21,6 +21,14 @@ use crate::member::forwarding;
 use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::mistakes::Mistake;
 
+/// The first `members` offer only the previous log version if they start before `until`, as the last release does, or this
+/// one with `--hold-version`. So later faults and restarts make a rolling upgrade.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    pub(crate) members: usize,
+    pub(crate) until: Duration,
+}
+
 /// The settings of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
@@ -35,9 +43,10 @@ pub(crate) struct Plan {
     pub(crate) stops_clocks: bool,
     /// Whether there are random faults.
     pub(crate) has_faults: bool,
-    /// Whether the run may change the cluster's members. If so, the latest log format is allowed from the start. If
-    /// `has_faults` is also set, simulated operators request changes at random.
+    /// Whether the run may change the cluster's members. If `has_faults` is also set, simulated operators request changes
+    /// at random.
     pub(crate) has_changes: bool,
+    pub(crate) hold: Option<Hold>,
     /// Whether a wrong reply to a follower read (on a `READONLY` connection) fails the test.
     pub(crate) checks_follower_reads: bool,
     /// Whether clients also use keys as distributed locks.
@@ -81,6 +90,7 @@ impl Default for Plan {
             stops_clocks: false,
             has_faults: true,
             has_changes: false,
+            hold: None,
             checks_follower_reads: false,
             has_locks: false,
             has_scripts: false,

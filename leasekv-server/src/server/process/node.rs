@@ -162,11 +162,7 @@ impl Node {
         let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
-        let version = match settings.holds_version {
-            true => LogVersion::OLDEST_SERVED,
-            false => LogVersion::LATEST,
-        };
-        let mut node = Node::new(settings, clock, identity, directory, recovered, options, version.number())?;
+        let mut node = Node::new(settings, clock, identity, directory, recovered, options)?;
         check(&node)?;
         // Empty members cannot tell a first start from lost disks, so they bootstrap a cluster only if all are empty.
         node.peers.await_all();
@@ -186,8 +182,7 @@ impl Node {
         }
     }
 
-    /// Starts the member from the `recovered` state. `version` is the highest version of the log format that it offers
-    /// to its peers. The cluster uses a version only once all members support it.
+    /// Starts the member from the `recovered` state.
     pub(crate) fn new(
         settings: &Settings,
         clock: Clock,
@@ -195,7 +190,6 @@ impl Node {
         mut directory: Directory,
         recovered: Option<Recovered>,
         options: Options,
-        version: u32,
     ) -> Result<Node, String> {
         let (id, path, now) = (identity.id, &settings.data, clock.now());
         let member = Member::start(
@@ -230,7 +224,8 @@ impl Node {
             .and_then(|configuration| configuration.seats.get(&id))
             .filter(|_| !members.peers().is_empty());
         let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
-        let peers = Peers::start(members, address, version, &metadata, now);
+        let offered = if settings.holds_version { LogVersion::OLDEST_SERVED } else { LogVersion::LATEST };
+        let peers = Peers::start(members, address, offered.number(), &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
         info!("member {id} of cluster {:032x}", identity.cluster);
         let has_led = member.consensus().voted_for() == Some(id);

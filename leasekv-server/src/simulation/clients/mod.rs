@@ -42,6 +42,7 @@ use super::system::network::{address, host_of};
 use super::system::with_network;
 use super::world::Plan;
 use super::{SECOND, pick};
+use crate::redis::keyspace::clock::LATEST_VERSION;
 use connection::{Connection, ConnectionId, Manner, Owner, Port, Request, is_refusal, request};
 use habits::{Habits, Role, Work};
 use leasekv::consensus::Term;
@@ -363,7 +364,8 @@ impl Clients {
             && !client.is_readonly
             && cluster.rng.random_bool(0.2)
         {
-            scripts.add_requests(client, cluster.next_number(), &mut cluster.rng);
+            let is_upgraded = cluster.machines[member].member().is_some_and(|it| it.version() == LATEST_VERSION);
+            scripts.add_requests(client, is_upgraded, cluster.next_number(), &mut cluster.rng);
         }
         if must_watch {
             client.add(request(&["WATCH", WATCHED_LIST]), PendingRequest::Preparation);

@@ -111,13 +111,19 @@ fn with_token(token: &str, inner: Request) -> Request {
 }
 
 impl Scripts {
-    /// Adds a few requests to a pipeline. `unique` is a new number.
-    pub(crate) fn add_requests(&mut self, client: &mut Client, unique: u64, rng: &mut Xoshiro256PlusPlus) {
+    /// Adds a few requests to a pipeline. `unique` is a new number. The checks of [`Retries`] need the format upgrade.
+    pub(crate) fn add_requests(
+        &mut self,
+        client: &mut Client,
+        is_upgraded: bool,
+        unique: u64,
+        rng: &mut Xoshiro256PlusPlus,
+    ) {
         if rng.random_bool(0.5) {
             let (request, step) = self.libraries.next_request(MARK, rng);
             client.add(request, PendingRequest::Script(Expected::Library(step)));
         }
-        for _ in 0..rng.random_range(0..4) {
+        for _ in (0..rng.random_range(0..4)).filter(|_| is_upgraded) {
             let (request, attempt) = self.retries.next_request(rng);
             client.add(request, PendingRequest::Script(Expected::Retry(attempt)));
         }

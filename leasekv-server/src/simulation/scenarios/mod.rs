@@ -25,6 +25,7 @@ mod slow_disks;
 mod snapshots;
 mod sole_voters;
 mod turns;
+mod upgrades;
 mod waits;
 mod work;
 
