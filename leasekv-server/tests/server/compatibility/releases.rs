@@ -91,7 +91,7 @@ fn ask(client: &mut Client, words: &[&str]) -> Json {
 fn to_json(value: Value) -> Json {
     match value {
         Value::Simple(text) => format!("+{text}").into(),
-        Value::Error(text) => panic!("{text}"),
+        Value::Error(text) => format!("-{text}").into(),
         Value::Integer(number) => number.into(),
         Value::Bulk(bytes) => latin1(&bytes).into(),
         Value::Null => Json::Null,
@@ -319,6 +319,23 @@ fn a_cluster_at_log_version_6_answers_as_in_0_11_0() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_at_log_version_7_answers_as_in_0_11_0() {
     assert_answers_as_0_11_0(7);
+}
+
+#[test]
+fn what_0_11_0_has_refused_has_no_effect_when_it_is_replayed() {
+    let expected: Json = serde_json::from_slice(&unpack("0.11.0/refused.json.xz")).expect("JSON");
+    for (version, options) in [("4", &[][..]), ("8", &[]), ("8", &["--hold-version"])] {
+        let mut cluster = Cluster::from_archive("0.11.0/refused.tar.xz", &[version], options);
+        cluster.submit_with_retries(&["DBSIZE"]);
+        assert_replies(&mut cluster.client(0), &expected[version]["reads"]);
+
+        // Unless it is held, the log now has entries of two versions.
+        cluster.kill(0);
+        cluster.restart(0);
+        cluster.submit_with_retries(&["DBSIZE"]);
+        assert_replies(&mut cluster.client(0), &expected[version]["reads"]);
+        assert_replies(&mut cluster.client(0), &expected[version]["writes"]);
+    }
 }
 
 #[test]

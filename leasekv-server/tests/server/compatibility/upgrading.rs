@@ -6,21 +6,25 @@ use std::process::Stdio;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
+use super::log_versions::REDIS_8_REQUESTS;
 use crate::backup::dump_at::{PROGRAM, command, dump, run_with_input};
 use crate::child;
 use crate::client::{Client, Value, request};
-use crate::cluster::{Addresses, Cluster, STANDALONE, await_reply};
+use crate::cluster::{Addresses, Cluster, STANDALONE, await_reply, wait_until};
 use crate::operator::run_with_status;
 use crate::random_commands::{Scale, random_command};
 
 const COMMITS: &str = include_str!("../releases/commits.txt");
+const IN_2096: u64 = 4_000_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Release {
     Last,
+    /// The current build with `--hold-version`.
+    Held,
     Current,
 }
 
@@ -65,6 +69,7 @@ fn last_release() -> PathBuf {
 fn select(cluster: &mut Cluster, release: Release) {
     cluster.set_shell_prelude(&match release {
         Release::Last => format!("shift; set -- '{}' \"$@\"; ", last_release().display()),
+        Release::Held => "set -- \"$@\" --hold-version; ".to_owned(),
         Release::Current => String::new(),
     });
 }
@@ -81,6 +86,7 @@ fn found(releases: [Release; 3]) -> Cluster {
         cluster.spawn(position, &[]);
     }
     cluster.leader();
+    (0..3).for_each(|position| cluster.await_log(position, "contents have version"));
     cluster
 }
 
@@ -148,24 +154,88 @@ fn lead_in_turn(cluster: &Cluster) {
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_rolling_upgrade_a_downgrade_and_another_upgrade_lose_nothing() {
     under_scripts_and_transactions(found([Release::Last; 3]), |cluster| {
-        for release in [Release::Current, Release::Last, Release::Current] {
+        for release in [Release::Held, Release::Last, Release::Current] {
             for position in 0..3 {
+                assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [9; 3]);
                 restart_on(cluster, position, release);
                 lead_in_turn(cluster);
             }
         }
+        (0..3).for_each(|position| cluster.await_latest_format(position));
+        assert_last_release_refuses(cluster, 1);
+    });
+}
+
+/// Checks that the last release names the format of an upgraded directory and leaves it alone. Then starts the member again.
+fn assert_last_release_refuses(cluster: &mut Cluster, position: usize) {
+    assert!(cluster.terminate(position).success());
+    let without_lock = |cluster: &Cluster| {
+        Vec::from_iter(cluster.files(position).into_iter().filter(|(path, _)| !path.ends_with("lock")))
+    };
+    let before = without_lock(cluster);
+    select(cluster, Release::Last);
+    cluster.spawn(position, &[]);
+    assert!(!cluster.await_exit(position).success());
+    cluster.await_log(position, "format 10, but format 9");
+    assert!(without_lock(cluster) == before);
+    select(cluster, Release::Current);
+    cluster.restart(position);
+}
+
+/// Overwrites a large value until a single server has made a new snapshot.
+fn cause_snapshot(server: &Cluster) {
+    let snapshots = || {
+        let names = fs::read_dir(server.data_dir(0)).expect("a directory").map(|it| it.expect("a file").file_name());
+        names.filter(|name| name.to_str().is_some_and(|it| it.starts_with("snapshot") && !it.contains('.'))).max()
+    };
+    let (before, value) = (snapshots(), "x".repeat(1 << 20));
+    wait_until("there is a new snapshot", || {
+        server.submit_with_retries(&["SET", "large", &value]);
+        (snapshots() > before).then_some(())
     });
 }
 
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn a_single_server_goes_back_while_it_is_held_and_later_by_a_backup() {
+    let mut server = Cluster::launch(1, &[STANDALONE, "--hold-version"], None);
+    let random = &mut StdRng::seed_from_u64(1);
+    server.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
+    // The option stays during the downgrade, as in the manual.
+    for (round, release) in (1..).zip([Release::Last, Release::Current, Release::Last, Release::Current]) {
+        let scale = Scale { keys: 50, members: 50 };
+        let mut lines = Vec::from_iter((0..2_000).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)));
+        lines.extend(REDIS_8_REQUESTS.map(|line| format!("ONCE {} {line}", random.random::<u64>())));
+        lines.extend((1..=round).map(|it| format!("ONCE token{it} INCR rounds")));
+        let replies = pipeline(&mut server.standalone_client(0), &lines);
+        assert_eq!(replies.last(), Some(&Value::Integer(round)));
+        cause_snapshot(&server);
+        restart_on(&mut server, 0, release);
+    }
+
+    server.set_options(&[]);
+    restart_on(&mut server, 0, Release::Current);
+    let replies = pipeline(&mut server.standalone_client(0), &REDIS_8_REQUESTS.map(str::to_owned));
+    assert!(!replies.iter().any(|it| matches!(it, Value::Error(_))), "{replies:?}");
+    assert_last_release_refuses(&mut server, 0);
+
+    let (backup, _) = dump(PROGRAM, &format!("--at {}", server.address(0)));
+    let old = found([Release::Last; 3]);
+    run_with_input(last_release(), &format!("import - --at {}", old.running_addresses()), &backup, 0);
+    for read in [&["DBSIZE"][..], &["MGET", "k", "n", "rounds"], &["XRANGE", "x", "-", "+"], &["XPENDING", "x", "g"]] {
+        assert_eq!(old.submit_with_retries(read), server.submit_with_retries(read), "{read:?}");
+    }
+}
+
+#[test]
+#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_new_cluster_forms_from_both_releases_with_either_as_its_first_leader() {
-    let mut unseen = vec![Release::Last, Release::Current];
+    let mut unseen = vec![Release::Last, Release::Held];
     // The first election cannot be steered, but the release with two members wins it more often.
     for attempt in 0..30 {
         let Some(&wanted) = unseen.first() else { break };
         let mut releases = [wanted; 3];
-        releases[2 - attempt % 3] = if wanted == Release::Last { Release::Current } else { Release::Last };
+        releases[2 - attempt % 3] = if wanted == Release::Last { Release::Held } else { Release::Last };
         let cluster = found(releases);
         let leader = cluster.leader();
         if cluster.client(leader).submit(&["INFO", "replication"]).text().contains("\nterm:1\r") {
@@ -261,6 +331,13 @@ fn members_of_both_releases_stay_equal_under_random_commands() {
     for leader in [0, 1, 0, 2] {
         restart_on(&mut cluster, 0, Release::Current);
         cluster.run_member(&format!("transfer {}", leader + 1));
+        // A member of the last release passes on the options that it lacks, and logs them if it leads.
+        cluster.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
+        for (position, line) in (0..3).flat_map(|position| REDIS_8_REQUESTS.map(|line| (position, line))) {
+            let lines = [line.to_owned(), format!("ONCE {} {line}", random.random::<u64>())];
+            let replies = pipeline(&mut cluster.standalone_client(position), &lines);
+            assert!(replies.iter().all(|it| matches!(it, Value::Error(_))), "{line}: {replies:?}");
+        }
         assert_members_stay_equal(&cluster, random, 200);
     }
 }
@@ -268,7 +345,6 @@ fn members_of_both_releases_stay_equal_under_random_commands() {
 /// Sends 100 random commands in each round, and compares the members. Each runs commands such as `SPOP` itself.
 pub(crate) fn assert_members_stay_equal(cluster: &Cluster, random: &mut StdRng, rounds: usize) {
     const KEYS: u64 = 200;
-    const IN_2096: u64 = 4_000_000_000_000;
     let mut clients = [0, 1].map(|position| cluster.standalone_client(position));
     for round in 0..rounds {
         // The first keys become large.
