@@ -7,6 +7,7 @@
 //! | `replicas` | writes, beside a Valkey with two replicas |
 //! | `uses` | locks, a rate limiter, transactions and BullMQ, beside those three Valkeys |
 //! | `uses-alone` | the same with one server each, in pipelines |
+//! | `groups` | each group of commands at a follower, in scripts, and with TLS and a user, beside Valkey |
 //! | `standalone` | pipelines and job queues at the standalone port, beside one Valkey |
 //! | `reads` | quorum reads at each port, beside reads by the lease and one Valkey |
 //! | `tradeoffs` | latency with one connection, failovers, and 5 million keys |
@@ -22,10 +23,10 @@
 //! - SECONDS is the length of each measurement (default 2). For `pauses`, it is the number of rounds.
 //! - The variable `BENCH_SERVER` names a leasekv-server to measure in place of the one that Cargo builds.
 //! - The variable `BENCH_RELEASE` names a second leasekv-server, which most parts then measure beside the first.
-//! - The variable `BENCH_ONLY` selects the shapes, or the events of `pauses`, whose names contain its text.
+//! - The variable `BENCH_ONLY` selects the shapes, the rows of `groups`, or the events of `pauses`, whose names contain its text.
 //!
 //! This program starts and stops the servers. They use free ports of 127.0.0.1 and temporary directories. It needs
-//! `valkey-server` in `PATH`, and for `standalone`, `reads` and `tradeoffs` also `redis-benchmark`.
+//! `valkey-server` in `PATH`, and for `groups`, `standalone`, `reads` and `tradeoffs` also `redis-benchmark`.
 //!
 //! Other processes may disturb a measurement. So the systems take turns in several rounds, and the results are medians.
 //! All systems get the same load, on connections to their leader.
@@ -33,9 +34,13 @@
 #[path = "../../tests/server/support/addresses.rs"]
 mod addresses;
 mod aging;
+#[allow(dead_code, reason = "the tests use the rest")]
+#[path = "../../tests/server/support/certificates.rs"]
+mod certificates;
 mod codec;
 mod distance;
 mod events;
+mod groups;
 mod load;
 mod outage;
 mod pauses;

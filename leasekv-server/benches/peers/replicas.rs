@@ -17,12 +17,13 @@ use crate::{KEYS, ROUNDS};
 /// A part of this benchmark, which takes the length of each measurement.
 pub(crate) type Part = fn(Duration) -> Table;
 
-pub(crate) const PARTS: [(&str, Part); 6] = [
+pub(crate) const PARTS: [(&str, Part); 7] = [
     ("replicas", writes),
     ("sentinels", outages),
     ("distance", crate::distance::latencies),
     ("uses", crate::uses::replicated),
     ("uses-alone", crate::uses::alone),
+    ("groups", crate::groups::measure),
     ("syncs", crate::syncs::latencies),
 ];
 

@@ -38,12 +38,13 @@ impl<'a> Load<'a> {
     }
 
     /// Returns the requests per second, and the processor time of all servers for one request in microseconds.
-    fn run(self, system: &System, requests: u64) -> [f64; 2] {
+    pub(crate) fn run(self, system: &System, requests: u64) -> [f64; 2] {
         let port = (self.address)(system).port().into();
         let options =
             [("-p", port), ("-c", self.connections), ("-P", self.pipeline), ("-r", self.keys), ("-n", requests)];
         let mut command = Command::new("redis-benchmark");
         command.args(options.iter().flat_map(|(name, value)| [(*name).to_owned(), value.to_string()]));
+        command.args(system.client_options());
         let before = system.processor_time();
         let output = command.arg("--csv").args(self.command).output().expect("redis-benchmark is installed");
         let time = system.processor_time() - before;

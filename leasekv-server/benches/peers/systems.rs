@@ -12,12 +12,15 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
+use crate::certificates::Authority;
 use crate::codec::{Answer, BlockingClient, Codec, key};
 use crate::load::{self, Load, Measurement, Until};
 use crate::resp::{Resp, Wait, Waiting};
 
 /// The timeout for an election, a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The file of users for a [secured](System::start_secured) server.
+const USERS: &str = "user default off\nuser app on >password-of-the-app ~* &* +@all -@admin\n";
 /// The leasekv-server to measure: the program in the variable `BENCH_SERVER`, or else the one that Cargo has built.
 static SERVER: LazyLock<String> =
     LazyLock::new(|| std::env::var("BENCH_SERVER").unwrap_or(env!("CARGO_BIN_EXE_leasekv-server").to_owned()));
@@ -99,6 +102,8 @@ pub(crate) struct System {
     pub(crate) program: String,
     /// Further options of each server.
     options: &'static [&'static str],
+    /// Whether clients need TLS and a user.
+    is_secured: bool,
     processes: Vec<Child>,
     directory: TempDir,
 }
@@ -106,7 +111,26 @@ pub(crate) struct System {
 impl System {
     /// Starts the servers, and waits until there is a leader.
     pub(crate) fn start(kind: Kind) -> System {
-        System::start_program(kind, kind.program(), &[], Vec::new(), Duration::ZERO)
+        System::new(kind, kind.program(), &[], Vec::new(), Duration::ZERO).launch()
+    }
+
+    /// Starts a single server whose clients need [these options](Self::client_options).
+    pub(crate) fn start_secured(kind: Kind) -> System {
+        let mut system = System::new(kind, kind.program(), &[], Vec::new(), Duration::ZERO);
+        Authority::new().issue(system.directory.path(), "127.0.0.1");
+        for (name, text) in [("users", USERS), ("password", "password-of-the-members")] {
+            fs::write(system.directory.path().join(name), text).expect("a file");
+        }
+        system.is_secured = true;
+        system.launch()
+    }
+
+    /// The options that `redis-benchmark` needs for this system.
+    pub(crate) fn client_options(&self) -> &[&str] {
+        match self.is_secured {
+            true => &["--tls", "--insecure", "--user", "app", "-a", "password-of-the-app"],
+            false => &[],
+        }
     }
 
     /// Starts leasekv from `program`, and waits until each server takes clients at its standalone port.
@@ -127,7 +151,7 @@ impl System {
         round_trip: Duration,
     ) -> System {
         let ports = if matches!(kind, Kind::Leasekv | Kind::LeasekvAlone) { kind.servers() } else { 0 };
-        let system = System::start_program(kind, program, options, free_addresses(ports), round_trip);
+        let system = System::new(kind, program, options, free_addresses(ports), round_trip).launch();
         let until = Instant::now() + TIMEOUT;
         while !system.standalone_addresses.iter().all(|address| TcpStream::connect(address).is_ok()) {
             assert!(Instant::now() < until, "a standalone port of {program} stays closed");
@@ -145,7 +169,7 @@ impl System {
         self.addresses[self.leader()]
     }
 
-    fn start_program(
+    fn new(
         kind: Kind,
         program: &str,
         options: &'static [&'static str],
@@ -154,13 +178,14 @@ impl System {
     ) -> System {
         // Use Cargo's target directory, because the system's temporary directory may be in memory rather than on disk.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
-        let mut system = System {
+        let system = System {
             kind,
             addresses: free_addresses(kind.servers()),
             relays: free_addresses(if round_trip.is_zero() { 0 } else { kind.servers() }),
             standalone_addresses,
             program: program.to_owned(),
             options,
+            is_secured: false,
             processes: Vec::new(),
             directory: directory.expect("a directory"),
         };
@@ -169,15 +194,16 @@ impl System {
             .iter()
             .zip(&system.addresses)
             .for_each(|(from, to)| crate::distance::relay(*from, *to, round_trip));
-        for position in 0..kind.servers() {
-            let process = system.spawn(position);
-            system.processes.push(process);
-        }
-        system.leader();
-        if let Kind::ValkeyReplicated(_) = kind {
-            system.replicate();
-        }
         system
+    }
+
+    fn launch(mut self) -> System {
+        self.processes = (0..self.kind.servers()).map(|position| self.spawn(position)).collect();
+        self.leader();
+        if let Kind::ValkeyReplicated(_) = self.kind {
+            self.replicate();
+        }
+        self
     }
 
     /// Makes the other Valkeys replicas of the first, and waits until they have its keys.
@@ -224,6 +250,20 @@ impl System {
                     .arg(&data);
             }
         }
+        if self.is_secured {
+            let (port, file) = (address.port(), self.directory.path().display());
+            let options = match self.kind {
+                Kind::Leasekv | Kind::LeasekvAlone => format!(
+                    "--tls-cert,{file}/cert,--tls-key,{file}/key,--tls-ca,{file}/ca,--users-file,{file}/users,\
+                     --password-file,{file}/password"
+                ),
+                _ => format!(
+                    "--tls-cert-file,{file}/cert,--tls-key-file,{file}/key,--tls-auth-clients,no,--aclfile,{file}/users,\
+                     --port,0,--tls-port,{port}"
+                ),
+            };
+            command.args(options.split(','));
+        }
         command.args(self.options).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().expect("it is installed")
     }
@@ -242,6 +282,9 @@ impl System {
     }
 
     fn leads(&self, position: usize) -> bool {
+        if self.is_secured {
+            return self.listens(position);
+        }
         let leader_marker = match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => "raft_role:leader",
             Kind::RedisSynced | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => "role:master",
