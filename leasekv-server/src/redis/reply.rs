@@ -48,6 +48,8 @@ pub struct Reply<'a> {
     is_stored: bool,
     /// Whether a script gets the reply. Only reads may depend on this, because the log does not record it.
     pub(super) is_for_script: bool,
+    /// Whether nobody gets the reply, because the request is another member's, or is only replayed.
+    pub(super) is_discarded: bool,
     /// The approximate size of the reply so far, in bytes; see [`approx_bytes`](Self::approx_bytes).
     approx_bytes: usize,
     /// The limits of the request; `None` for a command from the log, whose result must not depend on this member.
@@ -58,7 +60,15 @@ pub struct Reply<'a> {
 impl<'a> Reply<'a> {
     /// Creates an encoder that appends to `to`.
     pub fn new(protocol: Protocol, to: &'a mut Vec<u8>) -> Reply<'a> {
-        Reply { protocol, is_stored: false, is_for_script: false, approx_bytes: 0, guard: None, to }
+        Reply {
+            protocol,
+            is_stored: false,
+            is_for_script: false,
+            is_discarded: false,
+            approx_bytes: 0,
+            guard: None,
+            to,
+        }
     }
 
     /// Creates an encoder for a reply that is saved in case the client retries its request.
@@ -66,7 +76,13 @@ impl<'a> Reply<'a> {
     /// The retry may use either protocol version. So the encoder writes an internal superset of RESP3, which
     /// [`replay`](Self::replay) can convert to both.
     pub(super) fn for_storage(to: &'a mut Vec<u8>) -> Reply<'a> {
-        Reply { protocol: Protocol::Resp3, is_stored: true, is_for_script: false, approx_bytes: 0, guard: None, to }
+        Reply { is_stored: true, ..Reply::new(Protocol::Resp3, to) }
+    }
+
+    /// Creates an encoder for a reply that nobody gets. It empties `scratch`, and writes there.
+    pub(crate) fn discarded(scratch: &'a mut Vec<u8>) -> Reply<'a> {
+        scratch.clear();
+        Reply { is_discarded: true, ..Reply::new(Protocol::Resp2, scratch) }
     }
 
     pub fn protocol(&self) -> Protocol {

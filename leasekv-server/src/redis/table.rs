@@ -13,7 +13,7 @@ use super::number::integer;
 use super::op::{Op, internal_ops};
 use super::specs::{
     EXEC_WRITES, FORGET_LIBRARIES, FORGET_SCRIPTS, Group, KEEP_LIBRARY, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE,
-    MARK_REPLY, Properties, SET_EVENTS, SPECS, WATCH_WRITE,
+    MARK_REPLY, Properties, SET_EVENTS, SHORT_EXEC, SPECS, WATCH_WRITE,
 };
 use super::transaction::commands;
 use super::version::LogVersion;
@@ -134,7 +134,7 @@ pub(crate) fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let Some(spec) =
         (name != MARK_PLACE.name.as_bytes() && name != MARK_REPLY.name.as_bytes()).then(|| find(name)).flatten()
     else {
-        let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS, &SET_EVENTS];
+        let internal = [&MARK_PLACE, &MARK_REPLY, &SHORT_EXEC, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS, &SET_EVENTS];
         return internal.into_iter().chain([&KEEP_LIBRARY, &FORGET_LIBRARIES]).find(|it| it.name.as_bytes() == name);
     };
     match (spec.kind, spec.op) {
@@ -308,6 +308,11 @@ impl Spec {
         }
     }
 
+    /// Whether this is the request for a [short transaction](super::transaction).
+    pub(crate) fn is_short_transaction(&self) -> bool {
+        self.op == Op::Exec && self.name == SHORT_EXEC.name
+    }
+
     pub(crate) fn is_flush(&self) -> bool {
         matches!(self.op, Op::Flushdb | Op::Flushall)
     }
@@ -340,7 +345,7 @@ impl Spec {
             Op::Exec if spec.kind == Kind::Read => commands(args)
                 .enumerate()
                 .any(|(count, (spec, args))| count == MAX_CHEAP_READS || spec.is_costly(&args)),
-            Op::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
+            Op::Exec => !spec.is_short_transaction() && args.get(1).is_some_and(|commands| !commands.is_empty()),
             // Only a trial can store the number of receivers with the token.
             Op::Publish | Op::Spublish => self.op == Op::Once,
             Op::Copy | Op::Sort => true,

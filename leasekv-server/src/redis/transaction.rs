@@ -6,13 +6,49 @@
 //!   client can send that, because `ECHO` has one argument.
 //! - `WATCHES` holds the client's `WATCH` requests, each with a random ID appended: `watch KEY … ID`. The commands run
 //!   only if no watched key has changed.
+//!
+//! Most transactions run in a [trial](super::keyspace::trial), and the log gets their writes. A *short transaction* can
+//! reach no limit for one request, so it is logged like a plain write, as `!exec COMMANDS`. It has no watches, at most
+//! [`MAX_SHORT_BYTES`], and only commands that [fit](fits_short_transaction). The client's member decides this, and the
+//! meaning of an entry does not depend on how.
 
 use super::database::split_prefix;
+use super::op::{Op, handler_ops};
 use super::packed::{Args, unpack, unpack_next, unpack_with};
-use super::table::{Spec, find};
+use super::specs::Group;
+use super::table::{Kind, Spec, find};
 
-pub(crate) use super::specs::{CATCH_UP, SCRIPT_READ, WATCH_WRITE};
+pub(crate) use super::specs::{CATCH_UP, SCRIPT_READ, SHORT_EXEC, WATCH_WRITE};
 pub use super::specs::{EXEC_READS, EXEC_WRITES, SET_EVENTS};
+
+/// The most bytes that the commands of a short transaction have.
+pub(crate) const MAX_SHORT_BYTES: usize = 64 << 10;
+
+/// Whether a command may be in a short transaction: it is cheap, has a short reply, and changes only the keys that it
+/// names. Streams are left out, because their readers need marks in the log, and only a trial trims them exactly.
+pub(crate) fn fits_short_transaction(spec: &Spec, args: &[&[u8]]) -> bool {
+    let properties = &spec.properties;
+    let has_short_reply = match spec.op {
+        Op::Set => !spec.returns_values(args),
+        Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat => true,
+        handler_ops!() => !properties.accesses_values || properties.returns_number,
+        _ => properties.returns_number,
+    };
+    has_short_reply
+        && (spec.kind == Kind::Write || properties.is_fast)
+        && properties.group != Group::Stream
+        && !spec.needs_trial(args)
+}
+
+/// The number of a request's words. Those of the commands in a short transaction count.
+pub(crate) fn word_count(spec: &Spec, args: &[&[u8]]) -> usize {
+    let mut count = args.len();
+    let mut rest = args.last().copied().filter(|_| spec.is_short_transaction());
+    while let Some(packed) = rest {
+        rest = unpack_with(packed, |_| count += 1);
+    }
+    count
+}
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
@@ -34,6 +70,12 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(packed: Option<&&'a [u8]>) -> Reader<'a> {
         Reader { rest: packed.copied().unwrap_or_default(), args: Args::new() }
+    }
+
+    /// Passes each write to `is_found`, until that returns `true`. Returns whether it has.
+    pub(super) fn any_write(mut self, mut is_found: impl FnMut(&'static Spec, &[&'a [u8]]) -> bool) -> bool {
+        std::iter::from_fn(|| self.read().map(|(spec, args)| spec.kind == Kind::Write && is_found(spec, args)))
+            .any(|it| it)
     }
 
     #[inline]
@@ -92,6 +134,24 @@ pub(crate) fn check_with(args: &[&[u8]], mut visit: impl FnMut(&Spec, &[&[u8]]))
 mod tests {
     use super::*;
     use crate::redis::pack;
+
+    #[test]
+    fn only_cheap_commands_with_short_replies_fit_a_short_transaction() {
+        let fits = |line: &str| {
+            let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            fits_short_transaction(crate::redis::look_up(&args).expect("a command"), &args)
+        };
+        for line in
+            "incr k,expire k 1,pttl k,set k v nx px 1,hset k a b,zremrangebyscore k 0 1,zcard k,del k".split(',')
+        {
+            assert!(fits(line), "{line}");
+        }
+        let others = "get k,set k v get,lpop k 9,keys *,scan 0,flushdb,eval x 0,once t incr k,publish c m,xadd k * a b,\
+            rename a b,move k 1,lrem k 0 a,setbit k 99999 1,blpop k 0,select 1,script flush";
+        for line in others.split(',') {
+            assert!(!fits(line), "{line}");
+        }
+    }
 
     #[test]
     fn reading_stops_at_the_command_that_the_check_reports() {

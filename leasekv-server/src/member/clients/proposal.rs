@@ -17,6 +17,7 @@ use super::request::Submitted;
 use super::tracking::TriedRequest;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::BlockingRequest;
+use crate::redis::transaction::word_count;
 use crate::redis::{Args, Spec, pack, unpack};
 
 /// An upper bound on the memory overhead of storing one argument of a write as a key or an element.
@@ -41,7 +42,11 @@ impl Load {
 
     /// The load of one write. `bytes` is the length of its encoding, plus its padding.
     pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
-        Load { bytes, growth: bytes + args.len() * ARGUMENT_OVERHEAD_BYTES, is_expensive: spec.needs_trial(args) }
+        Load {
+            bytes,
+            growth: bytes + word_count(spec, args) * ARGUMENT_OVERHEAD_BYTES,
+            is_expensive: spec.needs_trial(args),
+        }
     }
 }
 
@@ -110,7 +115,7 @@ impl Proposal {
         match request.is_write() {
             true => {
                 pack(args, &mut self.writes);
-                self.growth += self.bytes() - before + args.len() * ARGUMENT_OVERHEAD_BYTES;
+                self.growth += self.bytes() - before + word_count(request.spec, args) * ARGUMENT_OVERHEAD_BYTES;
             }
             false => pack(args, &mut self.reads),
         }

@@ -488,7 +488,7 @@ fn spec_of(args: &[&[u8]]) -> Option<&'static Spec> {
     let found = find(args[0]);
     match found.map(|spec| spec.op) {
         Some(Op::Exec | Op::Watch) => find_write(args[0]),
-        None => find_write(args[0]).filter(|spec| spec.op == Op::SetEvents),
+        None => find_write(args[0]).filter(|spec| matches!(spec.op, Op::SetEvents | Op::Exec)),
         _ => resolve(found, args).ok().and_then(|spec| match spec.op {
             Op::ScriptExists | Op::ScriptFlush | Op::ScriptLoad => Some(&SCRIPT_READ),
             _ => Some(spec).filter(|spec| spec.kind == Kind::Write),

@@ -17,7 +17,7 @@ use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::packed::unpack_with;
-use crate::redis::{Frozen, Keyspace, Protocol, Reply, Spec, find_write, unpack};
+use crate::redis::{Frozen, Keyspace, Reply, Spec, find_write, unpack};
 use leasekv::consensus::snapshot::{Restorable, SnapshotState};
 use leasekv::consensus::{Compactor, Consensus, Index, Time};
 use leasekv::stored::codec;
@@ -255,8 +255,7 @@ fn run_writes<'r>(keyspace: &mut Keyspace, writes: &'r [u8], hooks: &mut impl Ap
     let mut discarded = Vec::new();
     run_each(keyspace, next, |keyspace, spec, args, ()| {
         if !hooks.intercept(keyspace, spec, args) {
-            discarded.clear();
-            keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
+            keyspace.write(spec, args, &mut Reply::discarded(&mut discarded));
         }
     });
     writes.len() - rest.len()

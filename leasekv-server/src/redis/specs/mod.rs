@@ -99,6 +99,9 @@ pub(crate) static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -
 
 /// A [transaction](super::transaction) with writes or watched keys.
 pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..named("exec") };
+/// A [short transaction](super::transaction), which the log holds as it is.
+pub(crate) static SHORT_EXEC: Spec =
+    Spec { name: "!exec", kind: Write, arity: 2, version: super::LogVersion::REDIS_8.number(), ..named("exec") };
 /// A [transaction](super::transaction) that only reads.
 pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..named("exec") };
 

@@ -12,6 +12,10 @@ pub(crate) const CATEGORIES: [&str; 21] = [
     "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting",
 ];
 
+/// See [`Properties::returns_number`].
+const RETURNING_NUMBERS: &str = "decr decrby incr incrby incrbyfloat getbit setbit hincrby hincrbyfloat zcount zincrby \
+    zscore ttl pttl expiretime pexpiretime";
+
 /// What a user may do with a key, or a command does. A command such as EXISTS neither reads nor writes the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Access {
@@ -72,6 +76,8 @@ pub(crate) struct Properties {
     pub(crate) may_block: bool,
     /// The key flag `access`.
     pub(crate) accesses_values: bool,
+    /// Whether the reply is a number or a null, although the command accesses values.
+    pub(crate) returns_number: bool,
     /// The key flag `not_key`.
     pub(crate) has_channels_as_keys: bool,
     /// Whether its keys are its first two arguments. For a blocking command, those are a source and a destination.
@@ -105,6 +111,7 @@ impl Properties {
             may_block: has(categories, "blocking"),
             accesses_values: has(key_flags, "access"),
             has_channels_as_keys: has(key_flags, "not_key"),
+            returns_number: false,
             has_destination: false,
             key_access: key_access(key_flags),
             categories: category_bits(categories),
@@ -130,6 +137,7 @@ impl Properties {
 pub(super) const fn derived(spec: Spec) -> Spec {
     let mut properties = Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax);
     properties.has_destination = matches!(spec.keys, (1, 2, 1));
+    properties.returns_number = has(RETURNING_NUMBERS, spec.name);
     let mut at = 0;
     while at < spec.name.len() {
         properties.is_subcommand |= spec.name.as_bytes()[at] == b'|';

@@ -146,7 +146,7 @@ fn words(spec: &Spec, args: &[&[u8]]) -> Vec<Vec<u8>> {
             // Leave out the commands that the server has replaced by their replies.
             let sent = commands(args).filter(|(spec, args)| spec.op != Op::Echo || args.len() == 2);
             let inner = sent.flat_map(|(spec, args)| Vec::from_iter(redacted(spec, split_prefix(&args).1)));
-            shortened(args[..1].iter().copied().chain(inner))
+            shortened(std::iter::once(&b"exec"[..]).chain(inner))
         }
         // The last word is the watch's ID.
         Op::Watch => shortened(args[..args.len() - 1].iter().copied()),

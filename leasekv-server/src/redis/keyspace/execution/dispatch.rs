@@ -24,7 +24,7 @@ use crate::redis::rights::Requester;
 use crate::redis::rng::Rng;
 use crate::redis::script::Library;
 use crate::redis::table::{Handler, Kind, Spec, look_up};
-use crate::redis::transaction::commands;
+use crate::redis::transaction::{Reader, commands};
 
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const MAX_EXPIRED_PER_WRITE: usize = 2;
@@ -36,8 +36,8 @@ impl Keyspace {
     /// The command may also be a read, such as a GET inside a transaction. Such a read uses the entry's timestamp as
     /// the current time.
     ///
-    /// From log version 5 on, entries have no scripts and no transactions with commands. A caller without a log can
-    /// still pass them. They then run under the [limits](Self::set_limits).
+    /// From log version 5 on, entries have no scripts and only short transactions with commands. A caller without a
+    /// log can still pass them. They then run under the [limits](Self::set_limits).
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         let has_inner = matches!(spec.op, Op::Eval | Op::Evalsha | Op::Fcall | Op::Exec | Op::Once);
         let is_script_or_transaction = || {
@@ -147,6 +147,14 @@ impl Keyspace {
             Op::Copy => copying::copy(&mut self.replicated.databases, database, args, reply),
             Op::Move => copying::move_key(self, database, args, reply),
             Op::Watch => watched::watch(items, args, reply),
+            // Only the member that answers the client runs the reads, and counts the commands.
+            Op::Exec if spec.is_short_transaction() && reply.is_discarded => {
+                Reader::new(args.get(1)).any_write(|spec, args| {
+                    self.write_as_logged(spec, args, reply);
+                    false
+                });
+                Ok(())
+            }
             Op::Exec => {
                 if !watched::check_and_unwatch(&mut self.replicated.databases, args) {
                     reply.null_array();

@@ -9,6 +9,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::table::Spec;
+use crate::redis::transaction::Reader;
 
 /// The number of requests whose keys are worth prefetching together.
 pub(crate) const PREFETCHED_REQUESTS: usize = 32;
@@ -35,16 +36,27 @@ impl Keyspace {
     ) {
         let mut items: Option<&Items> = None;
         let mut hashes = SmallVec::<[u64; 2 * PREFETCHED_REQUESTS]>::new();
-        for (spec, args) in requests {
-            let (named, args) = split_prefix(args.as_ref());
+        // Returns whether the database is too small.
+        let mut add = |spec: &Spec, args: &[&[u8]]| {
+            let (named, args) = split_prefix(args);
             if spec.is_internal() || spec.check_arity(args).is_err() {
-                continue;
+                return false;
             }
             let items = *items.get_or_insert_with(|| self.replicated.databases.get(database.unwrap_or(named)));
             if !items.gains_from_prefetching() {
-                return;
+                return true;
             }
             spec.keys(args).take(KEYS_OF_REQUEST).for_each(|key| hashes.push(items.hash(key)));
+            false
+        };
+        for (spec, args) in requests {
+            let is_too_small = match spec.is_short_transaction() {
+                true => Reader::new(args.as_ref().last()).any_write(&mut add),
+                false => add(spec, args.as_ref()),
+            };
+            if is_too_small {
+                return;
+            }
         }
         items.inspect(|items| items.prefetch_hashes(hashes.into_iter()));
     }

@@ -28,6 +28,7 @@ use crate::redis::op::Op;
 use crate::redis::packed::{Args, pack, packed_len, unpack};
 use crate::redis::specs::Group;
 use crate::redis::table::{Spec, find};
+use crate::redis::transaction::Reader;
 use crate::redis::transaction::commands;
 use crate::redis::types::{Elements, List, SortedSet};
 
@@ -127,6 +128,9 @@ impl Popped {
     /// its effect, because the pop may have taken the last element, so that `DEL` finds no key.
     pub(crate) fn is_deleted_by(&self, spec: &Spec, prefixed: &[&[u8]], clock: Clock) -> bool {
         let (database, args) = split_prefix(prefixed);
+        if spec.is_short_transaction() {
+            return Reader::new(args.get(1)).any_write(|spec, args| self.is_deleted_by(spec, args, clock));
+        }
         let (spec, args) = spec.inner(args);
         let is_key = |at: usize| args.get(at).is_some_and(|word| *word == self.key);
         let number = |at: usize| args.get(at).and_then(|word| integer(word));

@@ -10,8 +10,9 @@ use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::keyspace::storage::tokens::Bounds;
 use crate::redis::op::{Op, handler_ops, read_ops, server_ops};
 use crate::redis::packed::{Args, unpack_with};
-use crate::redis::reply::{Protocol, Reply};
+use crate::redis::reply::Reply;
 use crate::redis::table::{Spec, find_write};
+use crate::redis::transaction::Reader;
 
 /// What is needed to undo changes, besides the journals of the databases.
 #[derive(Clone, Debug)]
@@ -26,8 +27,17 @@ pub(super) struct Savepoint {
     snapshot: Option<Vec<u8>>,
 }
 
-/// Passes each of an entry's `writes` to `is_found`, until that returns `true`. Returns whether it has.
-pub(crate) fn any_write(mut writes: &[u8], mut is_found: impl FnMut(&'static Spec, &[&[u8]]) -> bool) -> bool {
+/// Passes each of an entry's `writes` to `is_found`, until that returns `true`. Returns whether it has. For a short
+/// transaction, it passes the writes in that.
+pub(crate) fn any_write(writes: &[u8], mut is_found: impl FnMut(&'static Spec, &[&[u8]]) -> bool) -> bool {
+    any_request(writes, |spec, args| match spec.is_short_transaction() {
+        true => Reader::new(args.last()).any_write(&mut is_found),
+        false => is_found(spec, args),
+    })
+}
+
+/// Like [`any_write`], but does not look into transactions.
+fn any_request(mut writes: &[u8], mut is_found: impl FnMut(&'static Spec, &[&[u8]]) -> bool) -> bool {
     let mut args = Args::new();
     while let Some(rest) = unpack_with(writes, |word| args.push(word)) {
         if find_write(split_prefix(&args).1[0]).is_some_and(|spec| is_found(spec, &args)) {
@@ -104,9 +114,8 @@ impl Keyspace {
         assert!(self.has_savepoint(), "only applying an entry keeps its writes");
         self.set_clock(clock);
         let mut discarded = Vec::new();
-        any_write(writes, |spec, args| {
-            self.redo_write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
-            discarded.clear();
+        any_request(writes, |spec, args| {
+            self.redo_write(spec, args, &mut Reply::discarded(&mut discarded));
             false
         });
     }
@@ -117,7 +126,7 @@ impl Keyspace {
         match spec.op {
             // A handler reaches only its database, which has a journal.
             handler_ops!() | Op::Container
-            // These also change only the databases. A logged `EXEC` has no commands, and just removes watches.
+            // These also change only the databases. A logged `EXEC` removes watches, or is a short transaction.
             | Op::Copy | Op::Move | Op::Flushall | Op::Flushdb | Op::Watch | Op::Exec
             | Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat
             // The savepoint has what these change, if anything.

@@ -1,6 +1,6 @@
 //! A *trial*: the leader runs requests before it logs them, notes the writes, and then undoes them.
 //!
-//! The log gets those writes, the [outcome](super::outcome), instead of the requests. So it has no scripts and no
+//! The log gets those writes, the [outcome](super::outcome), instead of the requests. So it has no scripts and no long
 //! transactions, only commands that give the same result on all members and that one member has already survived. A
 //! request that reaches a [limit](crate::redis::request_limits) leaves nothing in the outcome.
 //!
@@ -267,7 +267,7 @@ impl Trial<'_> {
             return;
         }
         let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| self.keyspace.used_memory() > max);
-        let is_expensive = spec.is_costly(args);
+        let is_expensive = spec.is_costly(args) || spec.is_short_transaction();
         if !is_expensive && spec.kind != Kind::Write {
             return self.keyspace.read_as(self.requester(), spec, args, self.keyspace.time_ms(), reply);
         }

@@ -242,6 +242,11 @@ impl Item {
     pub(in crate::redis::keyspace) fn set_expiry_ms(&mut self, expiry_ms: Option<u64>) {
         match self {
             Item::Packed(bytes) => {
+                if let (Some(_), Some(new_ms)) = (Item::unpacked(bytes).0, expiry_ms)
+                    && let Some(bytes) = Arc::get_mut(bytes)
+                {
+                    return bytes[size_of::<u32>()..][..size_of::<u64>()].copy_from_slice(&new_ms.to_le_bytes());
+                }
                 let (_, key, value) = Item::unpacked(bytes);
                 *self = Item::packed(Item::type_bit(bytes), key, &[value], expiry_ms);
             }

@@ -10,8 +10,8 @@ use crate::redis::database::with_prefix;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::op::Op;
 use crate::redis::packed::unpack_next;
-use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
-use crate::redis::{Args, Error, Kind, Spec, look_up, pack};
+use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, MAX_SHORT_BYTES, SHORT_EXEC, fits_short_transaction};
+use crate::redis::{Args, Error, Keyspace, Kind, Spec, look_up, pack};
 
 /// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
 /// has the same limit as a single value.
@@ -36,6 +36,8 @@ pub(crate) struct Transaction {
     /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
     /// expired keys in only one database, so it could return an expired key from another.
     needs_entry: bool,
+    /// Whether any command does not [fit a short transaction](fits_short_transaction).
+    needs_trial: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
     /// Whether the transaction contains a [server command](is_server_command).
@@ -96,6 +98,16 @@ impl Transaction {
         Ok((spec, args))
     }
 
+    /// The request for a [short transaction](crate::redis::transaction), if this is one that writes, and the log of
+    /// `keyspace` can hold it. The client must have no watches.
+    pub(crate) fn short_request(&self, keyspace: &Keyspace) -> Option<(&'static Spec, Args<'_>)> {
+        let is_short = !(self.needs_trial || self.is_aborted)
+            && self.needs_entry
+            && self.packed.len() <= MAX_SHORT_BYTES.min(keyspace.limits().outcome_bytes)
+            && SHORT_EXEC.exists_in(keyspace.clock().log_version());
+        is_short.then(|| (&SHORT_EXEC, Args::from_slice(&[SHORT_EXEC.name.as_bytes(), &self.packed])))
+    }
+
     /// Replaces each [server command](is_server_command). `replace` appends the packed replacement to the buffer, and
     /// returns whether the replacement is a write.
     pub(crate) fn replace_server_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
@@ -111,6 +123,7 @@ impl Transaction {
     /// is aborted if it grows beyond [`MAX_BYTES`].
     pub(crate) fn replace_commands(&mut self, mut replace: impl FnMut(&[&[u8]], &mut Vec<u8>) -> Option<bool>) {
         let queued = take(&mut self.packed);
+        self.needs_trial = true;
         let mut rest = &queued[..];
         while let Some((args, after)) = unpack_next(rest) {
             rest = after;
@@ -155,6 +168,7 @@ impl Transaction {
             _ => pack(&with_prefix(database, args), &mut self.packed),
         }
         self.count += 1;
+        self.needs_trial = self.needs_trial || !fits_short_transaction(spec, args);
         self.has_server_command |= is_server_command(spec);
         self.needs_entry |=
             spec.kind == Kind::Write || matches!(spec.op, Op::Select | Op::ScriptFlush | Op::ScriptLoad);

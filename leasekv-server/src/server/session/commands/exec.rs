@@ -40,7 +40,8 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
     let mut interest = tracking::interest(caller.client, shared);
     interest.tracks_reads |= may_be_tracked && interest.has_tracking_on;
     let watches = caller.client.take_watches();
-    let request = transaction.request(&watches);
+    let short = transaction.short_request(shared.keyspace()).filter(|_| watches.is_empty());
+    let request = short.map_or_else(|| transaction.request(&watches), Ok);
     let submitted = request.and_then(|(spec, args)| match transaction.count() {
         0 if watches.is_empty() => {
             caller.reply(|reply| reply.array(0));
