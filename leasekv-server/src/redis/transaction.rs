@@ -29,8 +29,8 @@ pub(crate) const MAX_SHORT_BYTES: usize = 64 << 10;
 pub(crate) fn fits_short_transaction(spec: &Spec, args: &[&[u8]]) -> bool {
     let properties = &spec.properties;
     let has_short_reply = match spec.op {
-        Op::Set => !spec.returns_values(args),
         Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat => true,
+        handler_ops!() if spec.op == Op::Set => !spec.returns_values(args),
         handler_ops!() => !properties.accesses_values || properties.returns_number,
         _ => properties.returns_number,
     };

@@ -11,7 +11,7 @@ use crate::member::clients::Load;
 use crate::member::{Batch, run_without_replies};
 use crate::redis::database::split_prefix;
 use crate::redis::script::sha1;
-use crate::redis::transaction::{EXEC_WRITES, SCRIPT_READ};
+use crate::redis::transaction::{EXEC_WRITES, SCRIPT_READ, SHORT_EXEC, fits_short_transaction};
 use crate::redis::{Keyspace, Protocol, Reply, RequestLimits, Stopwatch, find, find_write, look_up, pack};
 
 pub(super) type Words = Vec<Vec<u8>>;
@@ -227,6 +227,37 @@ fn a_trial_changes_nothing_and_its_outcome_gives_its_state() {
         }
     }
     assert!(stopped > 50 && refused > 50 && split > 50, "{stopped}, {refused}, {split}");
+}
+
+#[test]
+fn a_short_transaction_has_the_same_effect_with_a_trial_and_without_and_for_any_member() {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
+    let [mut tried, mut origin, mut other] = [1; 3].map(Keyspace::latest);
+    let fits = |command: &Words| {
+        let args = Vec::from_iter(command.iter().map(Vec::as_slice));
+        fits_short_transaction(look_up(&args).expect("a command"), &args)
+    };
+    for _ in 0..300 {
+        let mut commands = Vec::from_iter((0..12).map(|_| random_command(&mut rng)).filter(fits));
+        commands.extend(["pttl k1", "exists k2", "#3 incr k0"].map(words));
+        let request = [SHORT_EXEC.name.into(), packed(&commands)];
+        let batch = Batch { at_ms: tried.time_ms() + 10, requests: packed(&[request.to_vec()]).into() };
+        run_without_replies(&mut other, &batch);
+        run_without_replies(&mut origin, &Batch { requests: [].into(), ..batch });
+        let mut reply = Vec::new();
+        origin.write(&SHORT_EXEC, &[&request[0], &request[1]], &mut Reply::new(Protocol::Resp2, &mut reply));
+        assert_eq!(String::from_utf8_lossy(&reply).replace("\r\n", " ").trim_end(), one(&mut tried, request.into()));
+        assert!(snapshot(&origin) == snapshot(&other));
+    }
+    assert_eq!(other.statistics().commands().count() as u64 + other.statistics().hits.get(), 0);
+}
+
+#[test]
+fn a_short_transaction_that_needs_a_trial_is_refused_as_a_whole() {
+    let mut keyspace = limited(Some(1_000));
+    let commands = packed(&[words("incr n"), words("setrange k 5000 x")]);
+    assert!(one(&mut keyspace, vec![SHORT_EXEC.name.into(), commands]).starts_with("-OOM"));
+    assert_eq!(one(&mut keyspace, words("incr n")), ":1");
 }
 
 #[test]

@@ -223,7 +223,9 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
         Op::Exec => {
             let writes = transaction::commands(args).filter(|(spec, _)| spec.kind == Kind::Write);
             let writes = writes.filter(|(spec, _)| spec.op != Op::Exec);
-            return writes.for_each(|(_, args)| describe(&args, " (in a transaction)", lines));
+            // A short transaction has no watches, so its writes have surely run.
+            let note = if spec.is_short_transaction() { note } else { " (in a transaction)" };
+            return writes.for_each(|(_, args)| describe(&args, note, lines));
         }
         Op::KeepScript if matches!(args, [_, b"load", _]) => "script load",
         Op::ForgetScripts => "script flush",

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, LONG_REQUESTS, wait_until};
+use crate::cluster::{Cluster, LONG_REQUESTS, STANDALONE, wait_until};
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -51,6 +51,34 @@ fn a_transaction_may_come_in_pieces() {
         assert_eq!(read(), Value::List(replies), "cut at {cut}");
         assert_eq!(read(), Value::bulk("3"));
     }
+}
+
+/// Such a transaction enters the log as it is, and every member runs it.
+#[test]
+fn a_short_transaction_counts_once_serves_a_blocked_pop_first_and_survives_a_restart() {
+    let mut cluster = Cluster::start(3, &[STANDALONE]);
+    let (leader, follower) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    for (mut client, count) in [cluster.client(leader), cluster.standalone_client(follower)].into_iter().zip(1..) {
+        let replies = transact(&mut client, &[&["INCR", "n"], &["EXPIRE", "n", "900"], &["TTL", "n"]]);
+        assert_eq!(replies, Value::List([count, 1, 900].map(Value::Integer).into()));
+    }
+    let calls = (0..3).filter_map(|member| {
+        let info = cluster.client(member).submit_line("INFO commandstats").text();
+        info.split_once("cmdstat_incr:calls=")?.1.split_once(',')?.0.parse::<u64>().ok()
+    });
+    assert_eq!(calls.sum::<u64>(), 2);
+
+    let (mut worker, mut client) = (cluster.client(leader), cluster.client(leader));
+    worker.send(&request(&["BLPOP", "jobs", "0"])).expect("it is read");
+    wait_until("the pop blocks", || {
+        client.submit_line("INFO clients").text().contains("blocked_clients:1").then_some(())
+    });
+    client.send(b"MULTI\r\nRPUSH jobs a\r\nEXEC\r\nLPOP jobs\r\n").expect("it is read");
+    assert_eq!(worker.read().expect("a reply"), Value::List(["jobs", "a"].map(Value::bulk).into()));
+
+    (0..3).for_each(|member| cluster.kill(member));
+    (0..3).for_each(|member| cluster.restart(member));
+    assert_eq!(cluster.submit_with_retries(&["GET", "n"]), Value::bulk("2"));
 }
 
 /// One test transaction. It returns whether `EXEC` ran the commands, or an error if the client must reconnect.
