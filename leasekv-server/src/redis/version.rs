@@ -10,7 +10,7 @@
 //! | 6 | Redis 7.4: TTLs of hash fields, functions, consumers that empty polls create, and a few options |
 //! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
 //! | 8 | nothing in the log; every leader checks the rights that come with a script |
-//! | 9 | commands of Redis 8.2 to 8.8; `ONCE` keeps its tokens for five minutes, and notices their reuse |
+//! | 9 | commands of Redis 8.2 to 8.8; `ONCE` keeps its tokens for five minutes, and notices their reuse; short transactions are logged as they are |
 //!
 //! Every log begins at version 1, and the first leader switches it before any request. A cluster switches to a later
 //! version by a log entry, and never goes back. Each entry keeps the meaning that it had
