@@ -36,13 +36,14 @@ struct Family {
     /// Requests that show all the data that the commands can leave.
     reads: &'static [&'static str],
     /// Replaces the lines of a reply that may differ, such as times, with [`ANY`](types::ANY).
-    blank: fn(&Words, &mut Vec<&str>),
+    blank: fn(&Words, &mut [&str]),
     /// The commands whose `COMMAND INFO` is compared.
     described: &'static str,
 }
 
 pub(super) fn trials() -> impl Iterator<Item = Trial> {
-    let tests: [(&str, fn(&Family)); 4] = [
+    type Test = fn(&Family);
+    let tests: [(&str, Test); 4] = [
         ("are_answered_alike", Family::compare_keyspaces),
         ("are_answered_alike_at_all_ports", Family::compare_ports),
         ("are_described_alike", Family::compare_command_info),
@@ -63,7 +64,7 @@ impl Family {
 
     fn comparable(&self, command: &Words, reply: &[u8]) -> String {
         let text = types::text(reply);
-        let mut lines = text.lines().collect();
+        let mut lines = Vec::from_iter(text.lines());
         (self.blank)(command, &mut lines);
         lines.join(" ")
     }

@@ -52,7 +52,7 @@ const TEMPLATES: &str = "xackdel A G D ids 2 J J, xackdel A G ids 1 J ? D, xackd
     xclaim A G U 0|100000 J J ? idle 200000 ? justid|force, xautoclaim A G U 0|100000 0 ? count 1 ? justid, \
     xack A G J, xpending A G ? idle 100000 - + 9 ? U, xinfo groups A, xgroup delconsumer A G U";
 
-fn blank(command: &Words, reply: &mut Vec<&str>) {
+fn blank(command: &Words, reply: &mut [&str]) {
     if [&b"xreadgroup"[..], b"xpending"].iter().any(|name| command[0].eq_ignore_ascii_case(name)) {
         // An idle time precedes a number of deliveries. That of a released entry is always -1.
         for at in 1..reply.len() {

@@ -58,7 +58,7 @@ fn command(rng: &mut Xoshiro256PlusPlus) -> Words {
 }
 
 #[allow(clippy::ptr_arg, reason = "`Family` gives the signature")]
-fn blank(command: &Words, reply: &mut Vec<&str>) {
+fn blank(command: &Words, reply: &mut [&str]) {
     // A script returns a double with 17 digits, as in Redis 7.0. So the digits of most fractions are compared only in RESP2.
     let is_long = |number: f64| number.abs() > 1e9 || (4.0 * number).fract() != 0.0;
     for line in

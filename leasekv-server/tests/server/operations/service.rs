@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::child;
 use crate::client::Value;
-use crate::cluster::{Cluster, STANDALONE};
+use crate::cluster::Cluster;
 
 /// A server that notifies the socket `notify` in its working directory.
 fn server(directory: &Path, options: &str) -> Command {

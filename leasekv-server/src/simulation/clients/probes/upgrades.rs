@@ -46,8 +46,8 @@ impl Probe for Upgrades {
         let member = cluster.any_machine();
         if self.connections.contains_key(&member) {
             self.attempt(cluster, member);
-        } else if let Some(id) = connect(cluster, owner, member) {
-            self.connections.insert(member, (id, false));
+        } else {
+            self.connections.extend(connect(cluster, owner, member).map(|id| (member, (id, false))));
         }
         Ok(())
     }
