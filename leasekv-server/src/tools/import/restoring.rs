@@ -16,9 +16,10 @@ use super::open_value::OpenValue;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::{NOTHING_SELECTED, Selection};
-use super::target::Destination;
+use super::target::{Destination, Target, require_log_version};
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
+use crate::redis::LogVersion;
 use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
@@ -49,6 +50,12 @@ impl BackupFile {
 pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let backup = Backup::check(file, selection, &report)?;
+    if backup.has_released_entries {
+        let info = Target::to(destination, 0, &report).ask_one(0, &[b"INFO"])?;
+        require_log_version(&info, LogVersion::REDIS_8.number()).map_err(|problem| {
+            format!("the backup has entries that XNACK has released, but the target {problem}. Nothing was imported")
+        })?;
+    }
     let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;
@@ -68,6 +75,8 @@ struct Backup<'a> {
     selected: u64,
     /// Whether the requests for some key are not consecutive, which rules out staging. `--dump` writes no such file.
     is_scattered: bool,
+    /// Whether a selected stream has entries that `XNACK` has released.
+    has_released_entries: bool,
 }
 
 /// The result of reading a whole backup. Comparing the results of both passes detects a file that has changed.
@@ -157,7 +166,7 @@ impl<'a> Backup<'a> {
     ) -> Result<Backup<'a>, Error> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
-        let (mut last, mut is_scattered) = (None, false);
+        let (mut last, mut is_scattered, mut has_released_entries) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
                 // Note whether the backup has extras that would be left out if it is restored through staging.
@@ -167,6 +176,7 @@ impl<'a> Backup<'a> {
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
             }
+            has_released_entries |= request.words[0] == b"XNACK" && request.is_selected(selection);
             if request.is_first() && request.is_selected(selection) {
                 selected += 1;
             } else if let Some(keys) = left_out.get_mut(request.database).filter(|_| request.is_first()) {
@@ -193,7 +203,7 @@ impl<'a> Backup<'a> {
         if selected == 0 && contents.keys > 0 && !selection.has_no_database_or_match() {
             return Err(NOTHING_SELECTED.into());
         }
-        Ok(Backup { file, shown, contents, selection, selected, is_scattered })
+        Ok(Backup { file, shown, contents, selection, selected, is_scattered, has_released_entries })
     }
 
     /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted

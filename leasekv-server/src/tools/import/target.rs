@@ -62,6 +62,17 @@ pub(super) fn permitted(reply: Value) -> Result<Value, ConnectionError> {
     }
 }
 
+/// Checks the target's reply to `INFO`. The error completes a sentence about the target.
+pub(super) fn require_log_version(info: &Value, version: u32) -> Result<(), String> {
+    match info.info("log_version").and_then(|it| it.parse().ok()) < Some(version) {
+        true => Err(format!(
+            "has not switched to log version {version}. Upgrade all its members, start them without --hold-version, and run \
+             the import again"
+        )),
+        false => Ok(()),
+    }
+}
+
 impl TargetDialer<'_> {
     fn connect(&mut self, address: &str) -> Result<Connection, ConnectionError> {
         let Destination { settings, timeout, .. } = self.destination;
@@ -93,12 +104,8 @@ impl TargetDialer<'_> {
                 format!("the target at {address} is not a leasekv-server. Name a member with --at HOST:PORT").into(),
             ));
         }
-        if info.info("log_version").and_then(|it| it.parse().ok()) < Some(MIN_LOG_VERSION) {
-            return Err(ConnectionError::Fatal(format!(
-                "the target at {address} has not switched to log version {MIN_LOG_VERSION}. Upgrade all its members, start them \
-                 without --hold-version, and run the import again"
-            ).into()));
-        }
+        require_log_version(&info, MIN_LOG_VERSION)
+            .map_err(|problem| ConnectionError::Fatal(format!("the target at {address} {problem}").into()))?;
         self.has_seen_leader = true;
         // Learn the other members' addresses, for a failover. The port of `--listen-standalone` refuses this request.
         // That is harmless, because that port hides failovers.
