@@ -18,7 +18,7 @@ const COMMANDS: &str = "\
     sentinel|flushconfig sentinel|info-cache sentinel|is-master-down-by-addr sentinel|monitor sentinel|myid \
     sentinel|pending-scripts sentinel|remove sentinel|reset sentinel|set sentinel|simulate-failure slaveof swapdb \
     sync trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
-    xackdel xcfgset xdelex xidmprecord xnack";
+    xcfgset xidmprecord";
 
 const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
 
@@ -32,4 +32,14 @@ pub(super) fn is_lacking(name: &str) -> bool {
         || name.strip_prefix('@').is_some_and(|category| has(CATEGORIES, category))
         || name.split_once('|').is_some_and(|(command, _)| has(COMMANDS, command))
         || name.split_once('.').is_some_and(|(module, _)| has(MODULES, module))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::redis::find;
+
+    #[test]
+    fn the_server_has_none_of_these_commands() {
+        assert_eq!(super::COMMANDS.split(' ').find(|name| find(name.as_bytes()).is_some()), None);
+    }
 }
