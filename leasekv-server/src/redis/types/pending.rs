@@ -100,8 +100,12 @@ impl PendingLists {
 
     /// For each of the ascending `ids`, whether it is pending in any group.
     pub(crate) fn find_in_any(&self, ids: &[EntryId]) -> Vec<bool> {
-        let mut found = vec![false; ids.len()];
-        self.all().for_each(|(_, list)| list.find_all(ids, |at| found[at] = true));
+        let (mut found, mut missing, mut lists) = (vec![false; ids.len()], ids.len(), self.all());
+        while missing > 0
+            && let Some((_, list)) = lists.next()
+        {
+            list.find_all(ids, |at| missing -= usize::from(!std::mem::replace(&mut found[at], true)));
+        }
         found
     }
 

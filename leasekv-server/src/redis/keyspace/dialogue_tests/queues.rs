@@ -72,6 +72,29 @@ fn trimming_ends_at_the_blocks_of_redis() {
 }
 
 #[test]
+fn trimming_passes_many_blocks_and_those_of_large_entries() {
+    play(
+        "
+        events E
+        lua for id = 1, 900 do redis.call('xadd', 's', id, 'f', 'v') end → nil
+        xgroup create s g $ → +OK
+        xgroup create s h $ → +OK
+        xclaim s g ann 0 1 250 800 force justid → [1-0 250-0 800-0]
+        xclaim s h bob 0 250 251 force justid → [250-0 251-0]
+        xtrim s maxlen ~ 0 limit 350 acked → :297
+        xtrim s maxlen 150 acked → :453
+        xrange s - 757 → [[1-0 [f v]] [250-0 [f v]] [251-0 [f v]] [754-0 [f v]] [755-0 [f v]] [756-0 [f v]] [757-0 [f v]]]
+        lua for id = 1, 200 do redis.call('xadd', 'large', id, 'f', ('v'):rep(1000)) end → nil
+        xgroup create large g 0 → +OK
+        lua return #redis.call('xreadgroup', 'group', 'g', 'ann', 'count', 100, 'streams', 'large', '>')[1][2] → :100
+        xgroup setid large g $ → +OK
+        xtrim large maxlen 199 acked → :0
+        xtrim large maxlen 150 acked → :50
+        ",
+    );
+}
+
+#[test]
 fn a_released_entry_has_no_consumer_and_is_claimed_first() {
     play_with_queue(
         "

@@ -51,6 +51,7 @@ fn delete(stream: &mut Stream, ids: &[EntryId], references: References) -> Vec<D
         References::Delete => stream.pending.remove_from_all(&ascending()),
         References::Respect => {
             (last_read, pending) = (stream.last_read_by_all(), ascending());
+            pending.retain(|id| *id <= last_read);
             let mut found = stream.pending.find_in_any(&pending).into_iter();
             pending.retain(|_| found.next() == Some(true));
         }
@@ -162,10 +163,10 @@ impl Trim {
             if removed + len > self.limit {
                 break;
             }
-            // As in Redis, a block that need not go entirely is the last, even if its entries must stay. So XADD does
-            // not pass all pending entries each time. A shorter block may not be one of Redis, and does not count.
-            let is_last = len == MAX_BLOCK_LEN && self.excess - removed < len;
-            let block_end = end.min(kept + removed + len);
+            // Each clearing visits all groups. So it includes the next blocks, as far as all of them may go.
+            let (start, excess) = (kept, self.excess - removed);
+            let more = excess.min(self.limit - removed).saturating_sub(len) / MAX_BLOCK_LEN * MAX_BLOCK_LEN;
+            let block_end = end.min(kept + removed + len + more);
             while removed < self.excess && kept + removed < block_end {
                 let count = (self.excess - removed).max(kept).min(block_end - kept - removed);
                 let ids = Vec::from_iter(stream.entries.range(kept..kept + count).map(|entry| entry.id));
@@ -175,7 +176,11 @@ impl Trim {
                     (kept, removed) = (kept + run.len() - count, removed + count);
                 }
             }
-            if is_last {
+            // As in Redis, a block that need not go entirely is the last, even if its entries must stay. So XADD does
+            // not pass all pending entries each time. A shorter block may not be one of Redis, and does not count.
+            let len_by_size = || blocks::block_len(stream.entries.range(start..start + len)).unwrap_or(len);
+            let goes_on = removed < self.excess && kept + removed < end;
+            if goes_on && len == MAX_BLOCK_LEN && excess < len && excess < len_by_size() {
                 break;
             }
         }
