@@ -167,10 +167,10 @@ impl<T: Ranked> Rope<T> {
         (&leaf[..low + leaf[low..high].partition_point(is_before)], start)
     }
 
-    /// The elements at these positions, in the order of their ranks, and then of their positions. Each takes logarithmic
-    /// time.
-    pub(crate) fn by_rank(&self, range: Range<usize>) -> impl Iterator<Item = &T> {
-        self.0.by_rank(range).filter_map(|at| self.get(at))
+    /// The elements at these positions, in the order of their ranks up to `highest`, and then of their positions. Each
+    /// takes logarithmic time.
+    pub(crate) fn by_rank(&self, range: Range<usize>, highest: T::Rank) -> impl Iterator<Item = &T> {
+        self.0.by_rank(range, highest).filter_map(|at| self.get(at))
     }
 
     fn last_before(&self, is_before: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
@@ -325,7 +325,10 @@ mod tests {
             assert_eq!((rope.len(), rope.bytes()), (vector.len(), vector.iter().sum()));
             let mut ranked = vector[vector.len() / 3..vector.len() / 2].to_vec();
             ranked.sort_by_key(Ranked::rank);
-            assert!(rope.by_rank(vector.len() / 3..vector.len() / 2).eq(&ranked));
+            for highest in [0, 7, usize::MAX] {
+                let expected = ranked.iter().filter(|it| it.rank() <= highest);
+                assert!(rope.by_rank(vector.len() / 3..vector.len() / 2, highest).eq(expected));
+            }
         }
     }
 

@@ -163,11 +163,12 @@ impl<L: Leaf> Tree<L> {
         })
     }
 
-    /// Lists the positions in `range` by the ranks of their elements, and then by position. It opens only the subtrees
-    /// that have one of the listed elements, or an end of the range.
-    pub(super) fn by_rank(&self, range: Range<usize>) -> impl Iterator<Item = usize> {
+    /// Lists the positions in `range` by the ranks of their elements, up to `highest`, and then by position. It opens only
+    /// the subtrees that have one of the listed elements, or an end of the range.
+    pub(super) fn by_rank(&self, range: Range<usize>, highest: L::Rank) -> impl Iterator<Item = usize> {
         // The heap has elements, and the subtrees that are not opened yet. Those have an index in `nodes`.
-        let mut nodes = Vec::from_iter(self.0.iter().filter(|_| !range.is_empty()).map(|root| &*root.node));
+        let root = self.0.iter().filter(|root| !range.is_empty() && root.lowest <= highest);
+        let mut nodes = Vec::from_iter(root.map(|root| &*root.node));
         let mut heap = BinaryHeap::from_iter(nodes.first().map(|_| Reverse((L::Rank::default(), 0, Some(0)))));
         std::iter::from_fn(move || {
             loop {
@@ -175,14 +176,14 @@ impl<L: Leaf> Tree<L> {
                 match node.map(|index: usize| nodes[index]) {
                     None => return Some(at),
                     Some(Node::Leaf(leaf)) => {
-                        let within = leaf.ranks().zip(at..).filter(|(_, at)| range.contains(at));
+                        let within = leaf.ranks().zip(at..).filter(|(rank, at)| range.contains(at) && *rank <= highest);
                         heap.extend(within.map(|(rank, at)| Reverse((rank, at, None))));
                     }
                     Some(Node::Branch(children)) => {
                         heap.reserve(children.len());
                         nodes.reserve(children.len());
                         for child in children {
-                            if at < range.end && range.start < at + child.len {
+                            if at < range.end && range.start < at + child.len && child.lowest <= highest {
                                 heap.push(Reverse((child.lowest, at, Some(nodes.len()))));
                                 nodes.push(&child.node);
                             }

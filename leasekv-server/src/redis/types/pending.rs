@@ -53,9 +53,13 @@ impl Ranked for OfGroup {
     }
 
     fn rank(&self) -> u128 {
-        let time = self.pending.consumer.as_ref().map_or(0, |_| self.pending.delivered_ms.saturating_add(1));
-        u128::from(time) << 64 | u128::from(self.turn.0)
+        rank(self.pending.consumer.as_ref().map(|_| self.pending.delivered_ms), self.turn)
     }
+}
+
+/// The place of an entry in the order of claims. `delivered_ms` is `None` if it is released.
+fn rank(delivered_ms: Option<u64>, turn: Turn) -> u128 {
+    u128::from(delivered_ms.map_or(0, |ms| ms.saturating_add(1))) << 64 | u128::from(turn.0)
 }
 
 impl Element for Pending {
@@ -200,9 +204,14 @@ impl<'a> PendingList<'a> {
         self.consumer_end(None, EntryId::MAX) - self.positions.start
     }
 
-    /// The entries in a range of IDs, in the order in which they are claimed.
-    pub(super) fn longest_idle(&self, ids: RangeInclusive<EntryId>) -> impl Iterator<Item = &'a Pending> + use<'a> {
-        self.lists.by_id.by_rank(self.positions_of(ids)).map(|it| &it.pending)
+    /// The entries in a range of IDs, in the order in which they are claimed: the released ones, and those that were
+    /// delivered up to `latest_ms`.
+    pub(super) fn longest_idle(
+        &self,
+        ids: RangeInclusive<EntryId>,
+        latest_ms: Option<u64>,
+    ) -> impl Iterator<Item = &'a Pending> + use<'a> {
+        self.lists.by_id.by_rank(self.positions_of(ids), rank(latest_ms, Turn(u64::MAX))).map(|it| &it.pending)
     }
 }
 

@@ -318,10 +318,15 @@ impl Stream {
     }
 
     /// A group's pending entries in the order in which `XREADGROUP … CLAIM` takes them. Those outside the stream's first and
-    /// last entry are left out, so that trimmed entries cost nothing. Other deleted ones are included.
-    pub(crate) fn longest_idle<'a>(&'a self, group: &[u8]) -> impl Iterator<Item = &'a Pending> + use<'a> {
+    /// last entry are left out, so that trimmed entries cost nothing. Other deleted ones are included. It ends with those
+    /// that were delivered at `latest_ms`, or else with the released ones.
+    pub(crate) fn longest_idle<'a>(
+        &'a self,
+        group: &[u8],
+        latest_ms: Option<u64>,
+    ) -> impl Iterator<Item = &'a Pending> + use<'a> {
         let last_id = self.entries.iter().next_back().map_or(EntryId::MIN, |entry| entry.id);
-        self.pending.of(group).longest_idle(self.first_id()..=last_id)
+        self.pending.of(group).longest_idle(self.first_id()..=last_id, latest_ms)
     }
 
     /// The ID up to which all groups have read.

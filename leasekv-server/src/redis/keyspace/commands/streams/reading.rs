@@ -125,7 +125,7 @@ impl<'a> XreadArgs<'a> {
         until_ms: u64,
     ) -> impl Iterator<Item = (u64, &'s Pending, Entry<'s>)> + use<'s> {
         let with_times = |((group, _), min_idle_ms): ((&[u8], _), u64)| {
-            stream.longest_idle(group).map(move |it| match it.consumer {
+            stream.longest_idle(group, until_ms.checked_sub(min_idle_ms)).map(move |it| match it.consumer {
                 Some(_) => (it.delivered_ms.saturating_add(min_idle_ms), it),
                 // As in Redis, a released entry has been idle since 1970.
                 None => (clock.to_log_ms(min_idle_ms), it),
