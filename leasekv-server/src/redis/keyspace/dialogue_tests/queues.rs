@@ -134,6 +134,17 @@ fn claim_takes_idle_entries_in_the_order_of_their_deliveries_and_then_new_ones()
 }
 
 #[test]
+fn entries_that_a_group_reads_again_are_claimed_after_earlier_deliveries() {
+    play_with_queue(
+        "
+        xgroup setid s g 0 → +OK ⚑ xgroup-setid s
+        xreadgroup group g ann count 1 streams s > → [[s [[1-0 [f v]]]]]
+        xreadgroup group g ann claim 0 count 3 streams s > → [[s [[2-0 [f v] :0 :1] [3-0 [f v] :0 :1] [1-0 [f v] :0 :1]]]]
+        ",
+    );
+}
+
+#[test]
 fn before_log_version_9_the_options_keep_their_errors() {
     let mut keyspace = Keyspace::new(1);
     let mut clock = keyspace.clock();
@@ -149,8 +160,10 @@ fn before_log_version_9_the_options_keep_their_errors() {
         ("xreadgroup group g ann claim x streams s >", syntax),
         ("once t xtrim s acked maxlen 0", syntax),
         ("lua return redis.pcall('xread', 'claim', 0, 'streams', 's', 0)", syntax),
-        ("lua return redis.pcall('xadd', 's', 'acked', 'maxlen', '~', 0, 1, 'f', 'v')", invalid_id),
     ] {
         assert_eq!(ask(&mut keyspace, Protocol::Resp2, request), error, "{request}");
     }
+    // The leader refuses a script's command before it reaches the log, so this error may name the cause.
+    let refusal = ask(&mut keyspace, Protocol::Resp2, "lua return redis.pcall('xadd', 's', 'acked', 1, 'f', 'v')");
+    assert!(refusal.starts_with("-ERR syntax error: an option of 'xadd' needs an upgrade"), "{refusal}");
 }
