@@ -50,7 +50,7 @@ fn counters_and_sessions_outlast_a_restart() {
 }
 
 #[test]
-fn a_held_cluster_refuses_the_commands_for_their_version_and_the_options_as_before() {
+fn a_held_cluster_refuses_the_commands_and_options_and_names_the_cause() {
     on_each_route(2, &["--hold-version"], |_, caller| {
         caller.expect(PLAIN, "SET k 1", "+OK");
         for way in WRITES {
@@ -60,7 +60,8 @@ fn a_held_cluster_refuses_the_commands_for_their_version_and_the_options_as_befo
             for options in
                 ["IFNE 2", &format!("IFDEQ {DIGEST}"), "IFDNE 0000000000000000", "IFEQ 1 XX", "IFEQ 1 IFEQ 1"]
             {
-                caller.expect(way, &format!("SET k 2 {options}"), "-ERR syntax error");
+                let cause = "syntax error: an option of 'set' needs an upgrade of all members";
+                caller.expect_error(way, &format!("SET k 2 {options}"), "ERR", cause);
             }
         }
         READS.iter().for_each(|way| caller.expect_error(way, "DIGEST k", "ERR", "needs an upgrade of all members"));
