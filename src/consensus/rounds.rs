@@ -55,7 +55,7 @@ use super::types::Incarnation;
 use crate::id::Id;
 
 /// A ReadIndex request that the leader has received. The caller sends these requests and their answers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexRequest {
     /// The member that created the request, after its reads had arrived, for the leader of its current term.
     pub asker: Id,

@@ -183,6 +183,7 @@ impl Member {
             // updated.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
+            requests.resolve_stream_starts(core);
             origin.resolve_stream_starts(core);
             clients.returns.begin_entry(entry);
             let mut answering =

@@ -5,8 +5,8 @@
 //! proposal tentatively, in a *trial*, and log the resulting writes instead, which can take several entries. An
 //! unanswered request is in one of five states:
 //!
-//! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership, because the leader
-//!   has no lease. Later requests of the same connection wait in this state too.
+//! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership. Later requests of the
+//!   same connection wait in this state too.
 //! - *gathered*: its proposal is not in the log yet.
 //! - *proposed*: its proposal is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
@@ -115,6 +115,11 @@ impl Requests {
     pub(crate) fn await_round(&mut self, request: Submitted, args: &[&[u8]], clients: &mut Clients) {
         clients.add_direct(request.connection);
         self.unconfirmed.push(packed(request, args));
+    }
+
+    /// Call this before applying each entry, so that an unconfirmed `XREAD` with `$` misses no later stream entry.
+    pub(crate) fn resolve_stream_starts(&mut self, core: &Core) {
+        self.unconfirmed.resolve_stream_starts(core);
     }
 
     /// Whether the first unconfirmed request can go on: it is a read that is now confirmed, or a write, which needs no

@@ -6,6 +6,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::request::{ConnectionId, Packed, Submitted};
+use crate::member::log::Core;
+use crate::redis::Kind;
+use crate::redis::packed::unpack_own;
 use leasekv::consensus::Time;
 
 /// The requests in the order of their arrival. Each connection's limits on unanswered requests bound their number.
@@ -14,6 +17,8 @@ pub(super) struct Unconfirmed {
     requests: VecDeque<Packed>,
     /// The connections that have had a request here since the queue was last empty.
     connections: BTreeSet<ConnectionId>,
+    /// The connections whose first request here is an `XREAD`, in which a `$` has yet to be resolved.
+    stream_readers: BTreeSet<ConnectionId>,
     bytes: usize,
     latest_arrival: Option<Time>,
 }
@@ -42,16 +47,36 @@ impl Unconfirmed {
 
     pub(super) fn push(&mut self, (request, args): Packed) {
         self.latest_arrival = self.latest_arrival.max(Some(request.arrived_at));
-        if self.requests.back().is_none_or(|(last, _)| last.connection != request.connection) {
-            self.connections.insert(request.connection);
+        let is_first = self.requests.back().is_none_or(|(last, _)| last.connection != request.connection)
+            && self.connections.insert(request.connection);
+        if is_first && request.spec.may_block() && request.spec.kind == Kind::Read {
+            self.stream_readers.insert(request.connection);
         }
         self.bytes += args.len();
         self.requests.push_back((request, args));
     }
 
+    /// Replaces `$` by the stream's last ID in each `XREAD` that arrived before the next entry to apply was created. That
+    /// entry may be committed in the same turn in which the read is confirmed, and is then applied first.
+    pub(super) fn resolve_stream_starts(&mut self, core: &Core) {
+        for (request, args) in &mut self.requests {
+            if self.stream_readers.is_empty() || !core.has_created_after(core.applied().next(), request.arrived_at) {
+                return;
+            }
+            if self.stream_readers.remove(&request.connection) {
+                let wait = core.keyspace().blocking_request(request.spec, &unpack_own(args));
+                if let Some(wait) = wait {
+                    self.bytes = self.bytes - args.len() + wait.request.len();
+                    *args = wait.request;
+                }
+            }
+        }
+    }
+
     pub(super) fn pop_if(&mut self, is_due: impl FnOnce(&Submitted) -> bool) -> Option<Submitted> {
         let first = self.requests.pop_front_if(|(first, _)| is_due(first))?;
         self.bytes -= first.1.len();
+        self.stream_readers.remove(&first.0.connection);
         if self.requests.is_empty() {
             *self = Unconfirmed::default();
         }

@@ -282,7 +282,9 @@ impl Forwarding {
                 health.note_echo(from, run, core.now());
                 origin.resend(run, number);
             }
-            Message::Question { serial } if serial & ONLY_TIME != 0 => self.answer(from, serial, core, clients),
+            Message::Question { serial } if serial & ONLY_TIME != 0 => {
+                self.answer(from, serial, core.now(), core, clients);
+            }
             Message::Question { serial } => {
                 let incarnation = self.incarnations.get(&from).copied();
                 let request = ReadIndexRequest { asker: from, incarnation, arrived_at: core.now() };
@@ -461,14 +463,15 @@ impl Forwarding {
     fn answer_read_index_requests(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         let answerable = self.inbox.read_index_requests.take_answerable(|request| confirm_request(request, core));
         reads.has_readers |= !answerable.is_empty();
-        for (member, serial) in answerable {
-            self.answer(member, serial, core, clients);
+        for (serial, request) in answerable {
+            self.answer(request.asker, serial, request.arrived_at, core, clients);
         }
     }
 
     /// Sends the response to a ReadIndex request: the last committed entry, and the log time by which keys expire.
-    fn answer(&mut self, member: Id, serial: u64, core: &Core, clients: &mut Clients) {
-        let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };
+    /// Entries that were created while the request waited for a round are left out, or an `XREAD` with `$` would skip them.
+    fn answer(&mut self, member: Id, serial: u64, arrived_at: Time, core: &Core, clients: &mut Clients) {
+        let answer = Message::Answer { serial, commit: core.last_committed_as_of(arrived_at), at_ms: core.log_ms() };
         self.send(member, answer, core, clients);
     }
 

@@ -523,6 +523,7 @@ impl Origin {
                 let next_ms = next.and_then(|entry| entry.command()).map(|batch| batch.at_ms);
                 let has_read_index = read.read_index.is_some_and(|(index, _)| index <= core.applied());
                 if !has_read_index
+                    && !core.has_created_after(core.applied().next(), read.request.arrived_at)
                     && latest_arrival_ms.zip(next_ms).is_none_or(|(arrival_ms, next_ms)| next_ms <= arrival_ms)
                 {
                     return;

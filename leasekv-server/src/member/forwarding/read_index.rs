@@ -1,7 +1,7 @@
 //! Queues the ReadIndex requests that members send to the leader for their clients' reads. A request waits until it is
 //! [confirmed](crate::member::log::confirm_request) that this member still led when those reads arrived.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use leasekv::consensus::ReadIndexRequest;
 use leasekv::id::Id;
@@ -13,7 +13,7 @@ const MAX_READ_INDEX_REQUESTS: usize = 16;
 /// The unanswered ReadIndex requests of one term, with their serial numbers. Each member's requests are in the order of
 /// their arrival.
 #[derive(Debug, Default)]
-pub(super) struct ReadIndexRequests(BTreeMap<Id, VecDeque<(u64, ReadIndexRequest)>>);
+pub(super) struct ReadIndexRequests(BTreeMap<Id, Vec<(u64, ReadIndexRequest)>>);
 
 impl ReadIndexRequests {
     /// Adds a request. A request can be answered once the leadership is confirmed after its arrival, so arrival times
@@ -21,21 +21,20 @@ impl ReadIndexRequests {
     /// latest request is therefore ignored, and a new request is queued beside the earlier ones.
     pub(super) fn add(&mut self, serial: u64, request: ReadIndexRequest) {
         let waiting = self.0.entry(request.asker).or_default();
-        if waiting.back().is_none_or(|(latest, _)| *latest != serial) {
+        if waiting.last().is_none_or(|(latest, _)| *latest != serial) {
             waiting.truncate(MAX_READ_INDEX_REQUESTS - 1);
-            waiting.push_back((serial, request));
+            waiting.push((serial, request));
         }
     }
 
-    /// Returns each member's latest request that `confirm` accepts. Removes it together with that member's earlier
-    /// requests, because the response to it also covers those.
-    pub(super) fn take_answerable(&mut self, mut confirm: impl FnMut(ReadIndexRequest) -> bool) -> Vec<(Id, u64)> {
+    /// Removes and returns the requests that `confirm` accepts, with their serial numbers.
+    pub(super) fn take_answerable(
+        &mut self,
+        mut confirm: impl FnMut(ReadIndexRequest) -> bool,
+    ) -> Vec<(u64, ReadIndexRequest)> {
         let mut answerable = Vec::new();
-        self.0.retain(|member, waiting| {
-            if let Some(latest) = waiting.iter().rposition(|(_, request)| confirm(*request)) {
-                answerable.push((*member, waiting[latest].0));
-                waiting.drain(..=latest);
-            }
+        self.0.retain(|_, waiting| {
+            answerable.extend(waiting.extract_if(.., |(_, request)| confirm(*request)));
             !waiting.is_empty()
         });
         answerable
@@ -68,9 +67,9 @@ mod tests {
             requests.add(serial, arrived(ms));
         }
         assert_eq!(requests.take_answerable(|it| it.arrived_at < at(5)), []);
-        assert_eq!(requests.take_answerable(|it| it.arrived_at < at(6)), [(Id(2), 11)]);
+        assert_eq!(requests.take_answerable(|it| it.arrived_at < at(6)), [(10, arrived(5)), (11, arrived(5))]);
         assert!(!requests.is_empty());
-        assert_eq!(requests.take_answerable(|_| true), [(Id(2), 13)]);
+        assert_eq!(requests.take_answerable(|_| true), [(12, arrived(6)), (13, arrived(7))]);
         assert!(requests.is_empty());
     }
 
@@ -78,7 +77,7 @@ mod tests {
     fn a_request_beyond_the_limit_replaces_the_latest_and_keeps_its_own_time() {
         let mut requests = ReadIndexRequests::default();
         (1..=100).for_each(|number| requests.add(number, arrived(number)));
-        assert_eq!(requests.take_answerable(|it| it.arrived_at < at(100)), [(Id(2), 15)]);
-        assert_eq!(requests.take_answerable(|_| true), [(Id(2), 100)]);
+        assert_eq!(requests.take_answerable(|it| it.arrived_at < at(100)).len(), 15);
+        assert_eq!(requests.take_answerable(|_| true), [(100, arrived(100))]);
     }
 }

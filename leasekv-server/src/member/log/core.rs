@@ -166,6 +166,23 @@ impl Core {
         log.id_at(log.commit_index()).expect("the log begins at a committed entry")
     }
 
+    /// Whether this member leads, and has created the entry at `index` after `time`. Once that entry is committed, the
+    /// entries before it have all writes that were acknowledged by `time`.
+    pub(crate) fn has_created_after(&self, index: Index, time: Time) -> bool {
+        let (consensus, log) = (&self.consensus, self.consensus.log());
+        let is_own = consensus.is_leader() && log.entry(index).is_some_and(|entry| entry.term == consensus.term());
+        is_own && log.held_since(index) > Some(time)
+    }
+
+    /// The last committed entry, apart from those that this leader has created after `time`.
+    pub(crate) fn last_committed_as_of(&self, time: Time) -> LogId {
+        let mut index = self.consensus.log().commit_index();
+        while self.has_created_after(index, time) {
+            index = index.previous();
+        }
+        self.consensus.log().id_at(index).expect("the log knows the entry before its first one")
+    }
+
     /// Shortens the election timeout, because a client is waiting for a leader. The timeout stays unchanged if this
     /// member has voted for another candidate and has no entry of this term yet. That candidate may have a long round
     /// trip, and may still be about to win.

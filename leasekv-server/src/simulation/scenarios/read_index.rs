@@ -22,6 +22,13 @@ fn cluster(voters: usize, mistake: Option<Mistake>) -> (World, Vec<usize>) {
     (world, (0..voters).map(|step| (leader + step) % voters).chain([learner]).collect())
 }
 
+/// Puts a round trip between any two of `members`.
+fn spread_out(members: &[usize]) {
+    let speed = Speed { bytes_a_second: 100 << 20, latency: ROUND_TRIP / 2 };
+    let ways = members.iter().flat_map(|from| members.iter().map(|to| ((*from, *to), speed)));
+    with_network(|network| network.speeds.extend(ways));
+}
+
 /// The most round trips that one of several reads at `member` takes.
 fn round_trips(world: &mut World, member: usize) -> u32 {
     let client = world.connect_standalone(member);
@@ -34,9 +41,7 @@ fn round_trips(world: &mut World, member: usize) -> u32 {
 fn a_read_takes_one_round_trip_at_each_of_up_to_three_voters() {
     for (voters, wanted) in [(1, &[0, 1][..]), (2, &[1, 1, 2]), (3, &[1, 1, 1, 2]), (4, &[1, 2, 2, 2, 2])] {
         let (mut world, members) = cluster(voters, None);
-        let speed = Speed { bytes_a_second: 100 << 20, latency: ROUND_TRIP / 2 };
-        let ways = members.iter().flat_map(|from| members.iter().map(|to| ((*from, *to), speed)));
-        with_network(|network| network.speeds.extend(ways));
+        spread_out(&members);
         assert_eq!(Vec::from_iter(members.iter().map(|it| round_trips(&mut world, *it))), wanted, "{voters} voters");
     }
 }
@@ -51,6 +56,29 @@ fn it_stays_one_round_trip_after_a_failover_with_a_voter_down_and_slow_disks() {
     members.iter().for_each(|index| world.cluster.set_sync(*index, 2 * SECOND));
     world.send(writer, "SET other v");
     assert_eq!([members[1], members[2]].map(|it| round_trips(&mut world, it)), [1, 1]);
+}
+
+#[test]
+fn the_dollar_of_xread_means_its_arrival_although_a_later_entry_is_committed_with_its_round() {
+    for voters in [3, 5] {
+        let (mut world, members) = cluster(voters, None);
+        let (writer, direct) = (world.connect(members[0]), world.connect(members[0]));
+        let readers = Vec::from_iter(members.iter().map(|it| world.connect_standalone(*it)).chain([direct]));
+        spread_out(&members);
+        time_of(&mut world, writer, &["XADD s 1 f before"], 1);
+        readers.iter().for_each(|reader| world.send(*reader, "XREAD BLOCK 1000 STREAMS s $"));
+        world.run_for(ROUND_TRIP * 6 / 10);
+        world.send(writer, "XADD s 2 f after");
+        world.run_for(ROUND_TRIP / 10);
+        readers.iter().for_each(|reader| assert!(world.replies(*reader).is_empty()));
+        // The leader then reads the responses to the round and to the entry in one turn.
+        world.cluster.freeze(members[0], 2 * ROUND_TRIP);
+        world.run_for(2 * SECOND);
+        for (position, reader) in readers.into_iter().enumerate() {
+            let reply = &world.replies(reader)[0];
+            assert!(reply.contains("after") && !reply.contains("before"), "{voters} voters, {position}: {reply}");
+        }
+    }
 }
 
 /// The members that a partition separates from a new leader. The last one gets a read.
