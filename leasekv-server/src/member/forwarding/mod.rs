@@ -31,9 +31,9 @@
 //! # Reads
 //!
 //! Reads use Raft's ReadIndex protocol. The origin sends a ReadIndex request ([`Message::Question`]). The leader
-//! confirms that it still leads, and responds with its commit index ([`Message::Answer`]). The origin runs the read
-//! once it has applied that index. A read that follows an unanswered write of the same connection is instead numbered
-//! like a write, and runs at its own position in the log.
+//! confirms that it still leads, and responds with its commit index ([`Message::Answer`]), without the entries that it
+//! has created meanwhile. The origin runs the read once it has applied that index. A read that follows an unanswered
+//! write of the same connection is instead numbered like a write, and runs at its own position in the log.
 //!
 //! With three voters, a voting follower and the leader are a quorum, so the request is itself the confirmation
 //! (`consensus/rounds.rs`). The leader's own requests, a learner's, and all in a larger cluster wait for a round.
