@@ -9,8 +9,8 @@
 //!
 //! Most transactions run in a [trial](super::keyspace::trial), and the log gets their writes. A *short transaction* can
 //! reach no limit for one request, so it is logged like a plain write, as `!exec COMMANDS`. It has no watches, at most
-//! [`MAX_SHORT_BYTES`], and only commands that [fit](fits_short_transaction). The client's member decides this, and the
-//! meaning of an entry does not depend on how.
+//! [`MAX_SHORT_BYTES`] and [`MAX_SHORT_COMMANDS`], and only commands that [fit](fits_short_transaction). The client's
+//! member decides this, and the meaning of an entry does not depend on how.
 
 use super::database::split_prefix;
 use super::op::{Op, handler_ops};
@@ -21,8 +21,10 @@ use super::table::{Kind, Spec, find};
 pub(crate) use super::specs::{CATCH_UP, SCRIPT_READ, SHORT_EXEC, WATCH_WRITE};
 pub use super::specs::{EXEC_READS, EXEC_WRITES, SET_EVENTS};
 
-/// The most bytes that the commands of a short transaction have.
+/// The most bytes that the commands of a short transaction have, with the zeros that they may add to strings.
 pub(crate) const MAX_SHORT_BYTES: usize = 64 << 10;
+/// No time limit stops a short transaction, and even a cheap command may have to copy a large value.
+pub(crate) const MAX_SHORT_COMMANDS: usize = 64;
 
 /// Whether a command may be in a short transaction: it is cheap, has a short reply, and changes only the keys that it
 /// names. Streams are left out, because their readers need marks in the log, and only a trial trims them exactly.
@@ -30,7 +32,7 @@ pub(crate) fn fits_short_transaction(spec: &Spec, args: &[&[u8]]) -> bool {
     let properties = &spec.properties;
     let has_short_reply = match spec.op {
         Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat => true,
-        handler_ops!() if spec.op == Op::Set => !spec.returns_values(args),
+        handler_ops!() if matches!(spec.op, Op::Set | Op::Delex) => !spec.returns_values(args),
         handler_ops!() => !properties.accesses_values || properties.returns_number,
         _ => properties.returns_number,
     };
@@ -147,7 +149,8 @@ mod tests {
             assert!(fits(line), "{line}");
         }
         let others = "get k,set k v get,lpop k 9,keys *,scan 0,flushdb,eval x 0,once t incr k,publish c m,xadd k * a b,\
-            rename a b,move k 1,lrem k 0 a,setbit k 99999 1,blpop k 0,select 1,script flush";
+            rename a b,move k 1,lrem k 0 a,setbit k 99999 1,blpop k 0,select 1,script flush,\
+            delex k ifdeq 0";
         for line in others.split(',') {
             assert!(!fits(line), "{line}");
         }

@@ -7,10 +7,12 @@
 use std::mem::take;
 
 use crate::redis::database::with_prefix;
-use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::keyspace::{MAX_VALUE_BYTES, padding_bytes};
 use crate::redis::op::Op;
 use crate::redis::packed::unpack_next;
-use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, MAX_SHORT_BYTES, SHORT_EXEC, fits_short_transaction};
+use crate::redis::transaction::{
+    EXEC_READS, EXEC_WRITES, MAX_SHORT_BYTES, MAX_SHORT_COMMANDS, SHORT_EXEC, fits_short_transaction,
+};
 use crate::redis::{Args, Error, Keyspace, Kind, Spec, look_up, pack};
 
 /// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
@@ -36,8 +38,10 @@ pub(crate) struct Transaction {
     /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
     /// expired keys in only one database, so it could return an expired key from another.
     needs_entry: bool,
-    /// Whether any command does not [fit a short transaction](fits_short_transaction).
+    /// Whether the commands are too many for a short transaction, or one does not [fit](fits_short_transaction).
     needs_trial: bool,
+    /// The [padding](padding_bytes) of the commands, until the transaction needs a trial.
+    padding_bytes: usize,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
     /// Whether the transaction contains a [server command](is_server_command).
@@ -103,7 +107,7 @@ impl Transaction {
     pub(crate) fn short_request(&self, keyspace: &Keyspace) -> Option<(&'static Spec, Args<'_>)> {
         let is_short = !(self.needs_trial || self.is_aborted)
             && self.needs_entry
-            && self.packed.len() <= MAX_SHORT_BYTES.min(keyspace.limits().outcome_bytes)
+            && self.packed.len() + self.padding_bytes <= MAX_SHORT_BYTES.min(keyspace.limits().outcome_bytes)
             && SHORT_EXEC.exists_in(keyspace.clock().log_version());
         is_short.then(|| (&SHORT_EXEC, Args::from_slice(&[SHORT_EXEC.name.as_bytes(), &self.packed])))
     }
@@ -168,7 +172,10 @@ impl Transaction {
             _ => pack(&with_prefix(database, args), &mut self.packed),
         }
         self.count += 1;
-        self.needs_trial = self.needs_trial || !fits_short_transaction(spec, args);
+        self.needs_trial = self.needs_trial || self.count > MAX_SHORT_COMMANDS || !fits_short_transaction(spec, args);
+        if !self.needs_trial {
+            self.padding_bytes += padding_bytes(spec, args);
+        }
         self.has_server_command |= is_server_command(spec);
         self.needs_entry |=
             spec.kind == Kind::Write || matches!(spec.op, Op::Select | Op::ScriptFlush | Op::ScriptLoad);
@@ -186,4 +193,30 @@ pub(crate) fn discarded(error: &Error) -> Error {
     let reason = error.text();
     let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn repeated(line: &str, count: usize) -> Transaction {
+        let (mut transaction, args) = (Transaction::new(0), Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        for _ in 0..count {
+            transaction.add(look_up(&args).expect("a command"), &args).expect("it has room");
+        }
+        transaction
+    }
+
+    #[test]
+    fn a_transaction_that_may_take_long_is_not_short() {
+        for (line, count, is_short) in [
+            ("incr k", 64, true),
+            ("incr k", 65, false),
+            ("setrange k 40000 x", 1, true),
+            ("setrange k 40000 x", 2, false),
+            (&format!("set k {}", "v".repeat(40_000)), 2, false),
+        ] {
+            assert_eq!(repeated(line, count).short_request(&Keyspace::latest(1)).is_some(), is_short, "{count} {line}");
+        }
+    }
 }
