@@ -67,6 +67,9 @@ impl Float {
     }
 
     pub(super) fn parse(text: &[u8]) -> Option<Float> {
+        if text.len() > MAX_TEXT_BYTES {
+            return None;
+        }
         let text = str::from_utf8(text).ok()?;
         let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
         let signed = |it: Float| if text.starts_with('-') { it.negated() } else { it };
@@ -77,7 +80,7 @@ impl Float {
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         let digits = whole.bytes().chain(decimals.bytes());
         let is_number = whole.len() + decimals.len() > 0 && digits.clone().all(|digit| digit.is_ascii_digit());
-        if !is_number || text.len() > MAX_TEXT_BYTES {
+        if !is_number {
             return None;
         }
         let exponent: i64 = exponent.parse().ok()?;
