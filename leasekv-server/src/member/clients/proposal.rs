@@ -196,6 +196,15 @@ mod tests {
     }
 
     #[test]
+    fn a_short_transaction_may_grow_the_keys_as_much_as_its_commands() {
+        let (command, mut packed) = (words("sadd k a b c d e f"), Vec::new());
+        pack(&command, &mut packed);
+        let alone = Load::of_write(Submitted::of(1, &command).spec, &command, packed.len());
+        let short = Load::of_write(&crate::redis::transaction::SHORT_EXEC, &[b"!exec", &packed], packed.len());
+        assert!(short.growth >= alone.growth && !short.is_expensive);
+    }
+
+    #[test]
     fn a_split_keeps_each_request_with_its_words() {
         let lines = ["set a 1", "get b", "set c 1", "get d"];
         let keys = |it: &Proposal| Vec::from_iter(it.each(&it.writes).map(|(_, args)| args[1][0]));

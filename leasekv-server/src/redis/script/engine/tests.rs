@@ -118,6 +118,15 @@ fn a_chunk_keeps_its_name_while_garbage_is_collected() {
 }
 
 #[test]
+fn json_escapes_a_byte_whatever_else_its_string_has() {
+    let script = "local wrong = 'wrong:' for byte = 0, 255 do
+        local text = string.char(byte)
+        if cjson.encode(text):sub(1, -2) ~= cjson.encode(text .. '/'):sub(1, -4) then wrong = wrong .. byte end
+        end return wrong";
+    assert_eq!(eval(script), "$6\r\nwrong:");
+}
+
+#[test]
 fn server_is_another_name_of_redis() {
     assert_eq!(shown("server == redis and server.call('get', 1) .. server.pcall('get', 2)"), "get 1get 2");
     assert!(eval("server.call = nil").contains("readonly table"));
