@@ -110,7 +110,10 @@ fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transa
         let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for _ in 0..3 {
                 let before = count.load(Ordering::Relaxed);
-                wait_until("transactions are run", || (count.load(Ordering::Relaxed) > before + 200).then_some(()));
+                // One wait for all of them would demand a rate.
+                for done in before..=before + 200 {
+                    wait_until("a transaction is run", || (count.load(Ordering::Relaxed) > done).then_some(()));
+                }
                 let leader = cluster.leader();
                 cluster.kill(leader);
                 cluster.leader();
