@@ -1,6 +1,6 @@
 //! The conditions of SET and DELEX on a string's value or digest.
 
-use xxhash_rust::xxh3::xxh3_64;
+use twox_hash::XxHash3_64;
 
 use super::arguments::{is, require};
 use crate::redis::errors::Error;
@@ -9,7 +9,7 @@ const DIGEST_BYTES: usize = 16;
 
 /// The XXH3 hash of a value, in hexadecimal digits.
 pub(super) fn digest(value: &[u8]) -> [u8; DIGEST_BYTES] {
-    let hash = xxh3_64(value);
+    let hash = XxHash3_64::oneshot(value);
     std::array::from_fn(|at| b"0123456789abcdef"[(hash >> (60 - 4 * at)) as usize % 16])
 }
 
