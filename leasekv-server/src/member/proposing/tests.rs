@@ -66,12 +66,12 @@ fn two_entries_are_in_flight_or_eight_full_ones_or_32_small_ones_that_are_due() 
 }
 
 #[test]
-fn a_trial_runs_on_top_of_up_to_64_kib_in_flight_that_can_be_undone() {
+fn a_trial_runs_on_top_of_up_to_64_kib_in_flight() {
     for (in_flight, redo_in_us, is_tried) in [
         ("incr n", Some(0), true),
         ("incr n", Some(1), false),
         ("incr n", None, false),
-        ("#3 once token incr n", Some(0), false),
+        ("#3 once token incr n", Some(0), true),
         (&write_of(65_536), Some(0), true),
         (&write_of(65_537), Some(0), false),
     ] {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::connection::Request;
+use super::connection::{Request, request};
 use super::{Client, PendingRequest, WriteOutcome};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::timekeeping::{Expiry, Ttl};
@@ -22,13 +22,6 @@ const ACQUIRE: &str = "\
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
   return redis.call('INCR', KEYS[2])
 end
-";
-/// Releases the lock `KEYS[1]` if the caller still holds it. `ARGV[1]` is the caller's token.
-const RELEASE: &str = "\
-if redis.call('GET', KEYS[1]) == ARGV[1] then
-  return redis.call('DEL', KEYS[1])
-end
-return 0
 ";
 /// A fenced write, as in `docs/server/locks.md`. If `ARGV[1]` is still the lock's latest fencing number, the script
 /// appends `ARGV[2]` to the list `KEYS[2]`. Otherwise it returns 0.
@@ -90,7 +83,7 @@ impl Locker {
         Ok(())
     }
 
-    /// Handles the reply to [`RELEASE`].
+    /// Handles the reply to the release.
     pub(crate) fn note_release(&mut self) {
         self.lock = None;
     }
@@ -126,7 +119,10 @@ pub(crate) fn add_request(client: &mut Client, cluster: &mut Cluster) -> bool {
             (PendingRequest::Push { list, element }, request)
         }
         (Some(_), 1..) => {
-            let request = eval(RELEASE, [&key, &fence], [&lock.token, ""]);
+            let request = match cluster.plan.hold {
+                Some(_) => request(&["DELIFEQ", &key, &lock.token]),
+                None => request(&["DELEX", &key, "IFEQ", &lock.token]),
+            };
             let taken = client.locker.taken.last_mut().expect("it has a number");
             taken.released_at.get_or_insert(now);
             (PendingRequest::ReleaseLock, request)
@@ -211,9 +207,9 @@ fn writes_of_earlier_holders_are_refused() {
 }
 
 #[test]
-fn the_page_for_users_has_the_same_scripts() {
+fn the_page_for_users_has_the_same_requests() {
     let page = include_str!("../../../../docs/server/locks.md");
-    for script in [ACQUIRE, RELEASE] {
-        assert!(page.contains(script), "{script}");
+    for request in [ACQUIRE, r#""DELEX", name, "IFEQ", token"#, "DELIFEQ name token"] {
+        assert!(page.contains(request), "{request}");
     }
 }

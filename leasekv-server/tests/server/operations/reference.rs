@@ -123,11 +123,12 @@ fn the_page_lists_all_commands_for_members() {
 }
 
 /// Reads a private constant from the source. `module` is a path from the server's `src`. The value may be a number, a
-/// product or a left shift.
+/// product or a left shift, also as the usual value of a `Budget`.
 fn constant(module: &str, name: &str) -> usize {
     let source = read(&format!("leasekv-server/src/{module}.rs"));
     let (_, rest) = source.split_once(&format!("const {name}: ")).expect(name);
     let value = rest.split(['=', ';']).nth(1).expect(name);
+    let value = value.trim_start_matches(" Budget { usual:").split(',').next().expect(name);
     let (factors, shift) = value.split_once("<<").unwrap_or((value, "0"));
     let number = |text: &str| text.trim().replace('_', "").parse::<usize>().expect(value);
     factors.split('*').map(number).product::<usize>() << number(shift)
@@ -144,9 +145,10 @@ const LIMITS: &[[&str; 4]] = &[
     ["commands", "JSON and MessagePack #.", "redis/script/msgpack", "MAX_UNPACKED_DEPTH"],
     ["commands", "up to # functions", "redis/script/functions", "MAX_FUNCTIONS"],
     ["commands", "functions and # of texts", "redis/script/functions", "MAX_BYTES"],
-    ["commands", "the last # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
-    ["commands", "replies take more than #", "redis/keyspace/storage/tokens", "MAX_BYTES"],
-    ["commands", "reply was longer than #", "redis/keyspace/storage/tokens", "MAX_REPLY_BYTES"],
+    ["commands", "The last # tokens", "redis/keyspace/storage/tokens", "MAX_RECENT"],
+    ["commands", "as many as fit into #", "redis/keyspace/storage/tokens", "MAX_RECENT_BYTES"],
+    ["commands", "a reply of up to #", "redis/keyspace/storage/tokens", "SHORT_REPLY_BYTES"],
+    ["commands", "A reply over #", "redis/keyspace/storage/tokens", "MAX_REPLY_BYTES"],
     ["commands", "token has up to #", "redis/keyspace/limits", "MAX_TOKEN_BYTES"],
     ["commands", "of a stream | #", "redis/keyspace/limits", "MAX_VALUE_BYTES"],
     ["commands", "a reply | #", "redis/request_limits", "MAX_REPLY_BYTES"],
@@ -158,7 +160,6 @@ const LIMITS: &[[&str; 4]] = &[
     ["monitoring", "the first # calls", "redis/statistics/mod", "TIMED_CALLS"],
     ["monitoring", "At most # entries", "redis/statistics/slow_log", "MAX_ENTRIES"],
     ["monitoring", "last # slow seconds", "server/session/delays", "MAX_SAMPLES"],
-    ["locks", "at most # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
     ["running", "(#, or an eighth", "server/storage/disk_space", "RESERVE_BYTES"],
     ["running", "pauses while # of writes", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
     ["../code/disk-format", "While # of batches", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
