@@ -41,7 +41,12 @@ fn a_peer_without_checksums_is_refused_in_both_directions_and_changes_nothing() 
     let mut cluster = Cluster::launch(0, &["--id", "abc", "--cluster", &id, "--peers", &peers], None);
     cluster.add(addresses[0]);
     cluster.restart(0);
-    let before = files(&cluster.data_dir(0));
+    // A server answers before the writes of its start are done.
+    let before = wait_until("the files no longer change", || {
+        let seen = files(&cluster.data_dir(0));
+        std::thread::sleep(Duration::from_secs(3));
+        (files(&cluster.data_dir(0)) == seen).then_some(seen)
+    });
 
     let mut connection = TcpStream::connect(addresses[0]).expect("it listens");
     connection.write_all(&without_checksum(recorded("opening"), 12)).expect("it is open");
