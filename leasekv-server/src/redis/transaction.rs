@@ -9,7 +9,7 @@
 //!
 //! Most transactions run in a [trial](super::keyspace::trial), and the log gets their writes. A *short transaction* can
 //! reach no limit for one request, so it is logged like a plain write, as `!exec COMMANDS`. It has no watches, at most
-//! [`MAX_SHORT_BYTES`] and [`MAX_SHORT_COMMANDS`], and only commands that [fit](fits_short_transaction). The client's
+//! `MAX_SHORT_BYTES` and `MAX_SHORT_COMMANDS`, and only commands that pass `fits_short_transaction`. The client's
 //! member decides this, and the meaning of an entry does not depend on how.
 
 use super::database::split_prefix;

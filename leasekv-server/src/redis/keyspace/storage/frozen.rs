@@ -26,7 +26,7 @@
 //! - From version 3 on, a large collection is split into consecutive records with the same key.
 //! - From version 5 on, there are scripts, parts and the setting, and the header ends with the cluster's logged ID.
 //! - From version 9 on, a token's record ends with its time and its fingerprint. A token that is not
-//!   [recent](super::tokens) has an empty string and its ID in place of its text, and a long reply is empty.
+//!   recent has an empty string and its ID in place of its text, and a long reply is empty.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
 //! keys win any name collision when a backup is restored into a store with only one database.
