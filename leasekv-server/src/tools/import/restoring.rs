@@ -19,8 +19,8 @@ use super::selection::{NOTHING_SELECTED, Selection};
 use super::target::{Destination, Target, require_log_version};
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
-use crate::redis::LogVersion;
 use crate::redis::database::DATABASES;
+use crate::redis::find;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
 
@@ -52,7 +52,7 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
     let backup = Backup::check(file, selection, &report)?;
     if backup.has_released_entries {
         let info = Target::to(destination, 0, &report).ask_one(0, &[b"INFO"])?;
-        require_log_version(&info, LogVersion::REDIS_8.number()).map_err(|problem| {
+        require_log_version(&info, find(b"xnack").expect("a command").version).map_err(|problem| {
             format!("the backup has entries that XNACK has released, but the target {problem}. Nothing was imported")
         })?;
     }
