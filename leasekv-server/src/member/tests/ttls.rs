@@ -33,7 +33,7 @@ fn the_switch_comes_before_the_first_request_in_an_entry_of_its_own() {
     for machine in &machines.members {
         let mut batches = machine.member().consensus().log().entries().filter_map(|(_, entry)| entry.command());
         let first = batches.find(|it| it.version().is_some() || !it.writes().is_empty()).expect("an entry");
-        assert!(first.version() >= Some(8) && first.cluster_id().is_some() && first.writes().is_empty());
+        assert!(first.version() == Some(9) && first.cluster_id().is_some() && first.writes().is_empty());
     }
 }
 
@@ -43,7 +43,7 @@ fn no_member_is_readable_before_the_switch() {
     for _ in 0..20_000 {
         machines.run(Duration::from_micros(100));
         for member in machines.members.iter().map(Machine::member) {
-            assert!(member.version() >= 8 || !member.is_readable(member.consensus().now()));
+            assert!(member.version() == 9 || !member.is_readable(member.consensus().now()));
         }
     }
     assert_eq!(machines.versions(), [9; 3]);
