@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, Error, FromArgMatches, ValueHint};
 
 use super::arguments::{Command, CommandLine, MemberOptions};
-use crate::server::config::options::shown;
+use crate::server::config::options::{check_path, shown};
 
 /// Parses the arguments, of which the first is the program's name.
 ///
@@ -63,7 +63,7 @@ fn with_hint(argument: Arg) -> Arg {
 }
 
 /// Lets the text of an option, such as a pattern or a path, begin with a hyphen. `--data --help` is refused all the
-/// same, or it would start a server.
+/// same, or it would start a server. So is a URL in place of a path.
 fn with_hyphens(argument: Arg) -> Arg {
     if argument.is_positional()
         || !argument.get_action().takes_values()
@@ -71,8 +71,10 @@ fn with_hyphens(argument: Arg) -> Arg {
     {
         return argument;
     }
-    argument.allow_hyphen_values(true).value_parser(|text: &str| match text {
+    let is_path = matches!(argument.get_value_hint(), ValueHint::FilePath | ValueHint::DirPath);
+    argument.allow_hyphen_values(true).value_parser(move |text: &str| match text {
         "--help" | "-h" | "--version" => Err("the option's value is missing"),
+        _ if is_path => check_path(text).map(|()| text.to_owned()),
         _ => Ok(text.to_owned()),
     })
 }
@@ -86,9 +88,9 @@ fn redacted(mut error: Error, arguments: &[String]) -> Error {
         let Some(ContextValue::String(text)) = error.get(kind).filter(|it| !it.to_string().is_empty()).cloned() else {
             continue;
         };
-        // A URL may contain a password. A second operand of `import` may be the rest of one that has a space.
+        // A second operand of `import` may be the rest of a password that has a space.
         let is_operand = error.kind() == ErrorKind::UnknownArgument && !text.starts_with('-');
-        let is_secret = text.contains("://") || is_operand && arguments.iter().any(|it| it == "import");
+        let is_secret = is_operand && arguments.iter().any(|it| it == "import");
         error.insert(kind, ContextValue::String(if is_secret { "(redacted)".to_owned() } else { shown(&text) }));
         // These are subcommands in other programs.
         let tip = match (kind, text.as_str()) {

@@ -4,6 +4,7 @@
 //! line takes precedence. Interpreting the values is left to the caller.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
@@ -184,6 +185,9 @@ impl GivenOptions {
             let value = without_comment(value.trim()).ok_or_else(|| {
                 format!("{origin} {}: a quoted value must end with its closing quote", shown(value.trim()))
             })?;
+            if matches!(spec.value, "FILE" | "DIR") {
+                check_path(value).map_err(|problem| format!("{origin}: {problem}"))?;
+            }
             in_file.insert(spec.name, value.to_owned(), origin)?;
         }
         for (name, given) in in_file.0 {
@@ -273,14 +277,22 @@ fn redis_advice(name: &str) -> &'static str {
     }
 }
 
-/// Formats a user's text for an error message: without control characters, without the login in `[SCHEME://]USER:PASSWORD@HOST`, and visible even
-/// if it is empty.
+/// Refuses a URL or `USER:PASSWORD@HOST` in place of a path, unless that path exists. Later messages can then show paths
+/// as they are.
+pub(crate) fn check_path(text: &str) -> Result<(), &'static str> {
+    let is_url = |(front, rest): (&str, &str)| !front.contains('/') && (rest.starts_with("//") || rest.contains('@'));
+    match text.split_once(':').is_some_and(is_url) && !Path::new(text).exists() {
+        true => Err("expected a path, not a URL"),
+        false => Ok(()),
+    }
+}
+
+/// Formats a user's text for an error message: without control characters, without a URL or the login in
+/// `USER:PASSWORD@HOST`, and visible even if it is empty.
 pub(crate) fn shown(text: &str) -> String {
     match text.rsplit_once('@').filter(|(front, _)| front.contains(':')) {
-        Some((front, host)) => {
-            let scheme = front.find("://").map_or("", |at| &front[..at + 3]);
-            text::printable(&format!("{scheme}(redacted)@{host}"))
-        }
+        _ if text.contains("://") => "(redacted)".to_owned(),
+        Some((_, host)) => text::printable(&format!("(redacted)@{host}")),
         None if text.is_empty() => "\"\"".to_owned(),
         None => text::printable(text),
     }

@@ -11,6 +11,7 @@ use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
+use crate::server::config::options::shown;
 use crate::server::process::machine;
 use leasekv::consensus::Index;
 use leasekv::text::excerpt;
@@ -60,7 +61,7 @@ impl Moment {
     pub(super) fn read(name: &str, text: &str) -> Result<Moment, String> {
         let now = UnixTime::now().timestamp().unwrap_or_default();
         let parsed = Moment::parse(text, now, TimeZone::try_system().ok().as_ref());
-        parsed.map_err(|problem| format!("--{name} {:?}: {problem}", excerpt(text, 80)))
+        parsed.map_err(|problem| format!("--{name} {:?}: {problem}", excerpt(&shown(text), 80)))
     }
 
     fn parse(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Moment, String> {

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use leasekv_server::server::config::options::SERVER_OPTIONS;
+
 use crate::child;
 use crate::cluster::Cluster;
 
@@ -76,6 +78,35 @@ fn no_error_shows_a_password() {
     for words in [["status", "redis://:SECRET@host"], ["--join", "redis://app:SECRET@host"]] {
         let (said, status) = run(&words);
         assert!(status == Some(2) && said.contains("(redacted)") && !said.contains("SECRET"), "{said}");
+    }
+}
+
+#[test]
+fn no_option_shows_the_password_in_a_misplaced_url() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.terminate(0);
+    let directory = tempfile::tempdir().expect("a directory");
+    let of_server = SERVER_OPTIONS.iter().filter(|option| !option.value.is_empty()).map(|option| option.name);
+    let mut lines = Vec::from_iter(of_server.clone().map(|name| format!("--{name} URL")));
+    lines.extend(of_server.map(|name| format!("--config {name}.conf")));
+    lines.extend(
+        "--config URL,--check-backup URL,--dump --data URL,--dump --data DATA --until URL,\
+         --list-writes --data DATA --since URL,status --config URL,member recover --data URL,cluster --keep URL,\
+         import redis://127.0.0.1:1 --source-password-file URL,import rediss://127.0.0.1:1 --source-ca URL"
+            .split(',')
+            .map(str::to_owned),
+    );
+    for url in ["redis://app:SECRET@host:1/0", "redis://host?password=SECRET", ":SECRET@host"] {
+        for line in &lines {
+            if let Some(name) = line.strip_prefix("--config ").and_then(|it| it.strip_suffix(".conf")) {
+                fs::write(directory.path().join(format!("{name}.conf")), format!("{name} = {url}")).expect("a file");
+            }
+            let line = line.replace("URL", url).replace("DATA", &cluster.data_dir(0).display().to_string());
+            let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+            let output = program.args(line.split(' ')).current_dir(&directory).output().expect("it runs");
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.code() == Some(2) && !said.contains("SECRET"), "{line}: {said}");
+        }
     }
 }
 
