@@ -5,6 +5,7 @@ use std::fs::{File, Permissions};
 use std::io::{BufReader, ErrorKind, StdoutLock, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +36,10 @@ pub fn main(on_start: fn()) -> ExitCode {
         Ok(line) => line,
         Err(error) => error.exit(),
     };
+    // As for `mktemp`, an empty variable counts as unset.
+    if std::env::temp_dir().as_os_str().is_empty() {
+        let _ = tempfile::env::override_temp_dir(Path::new("/tmp"));
+    }
     let done = match (command, write_manuals) {
         (Some(Command::Status { client, json }), _) => status(client, json),
         (Some(Command::Member { options, command }), _) => member(options, &command),

@@ -310,7 +310,7 @@ fn open(path: &str) -> io::Result<File> {
         _ => {}
     }
     let failure = |error: io::Error| {
-        let shown = std::env::temp_dir().display().to_string();
+        let shown = tempfile::env::temp_dir().display().to_string();
         io::Error::other(format!("cannot copy it to {shown}: {error}. Name a directory with enough room in TMPDIR"))
     };
     let mut copy = tempfile::tempfile().map_err(failure)?;

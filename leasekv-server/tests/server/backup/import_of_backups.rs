@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::path::Path;
 
 use super::import::contents::{assert_equal, call, info_number, repeat, send};
 use super::import::programs::{Running, import, run};
@@ -34,12 +35,16 @@ fn a_backup_is_restored_only_if_it_is_whole() {
     let (reader, _writer) = std::io::pipe().expect("a pipe");
     Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", directory.path().join("none")))
         .expect(2, &["Name a directory with enough room in TMPDIR"]);
-    let (reader, mut writer) = std::io::pipe().expect("a pipe");
-    let running = Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", directory.path()));
-    writer.write_all(&backup).expect("it reads");
-    drop(writer);
-    running.expect(0, &["restored 5 keys"]);
-    assert_equal(source.client(0), target.client(0));
+    // An empty variable counts as unset.
+    for temporary in [directory.path(), Path::new("")] {
+        send(&mut target.client(0), "FLUSHALL");
+        let (reader, mut writer) = std::io::pipe().expect("a pipe");
+        let running = Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", temporary));
+        writer.write_all(&backup).expect("it reads");
+        drop(writer);
+        running.expect(0, &["restored 5 keys"]);
+        assert_equal(source.client(0), target.client(0));
+    }
 }
 
 fn file_with(bytes: &[u8]) -> tempfile::NamedTempFile {
