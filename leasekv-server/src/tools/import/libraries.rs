@@ -144,8 +144,8 @@ fn copies_of_earlier_runs(writer: &mut Writer) -> Result<CodeByName, Error> {
     Ok(present)
 }
 
-/// Loads a backup's library, unless the target has one with that name. If the target refuses the library, this only
-/// prints a warning, so that the keys are still restored.
+/// Loads a backup's library, unless the target has one with that name. If the target refuses the library, the keys
+/// are still restored, and the import fails at its end.
 pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let (words, what) = ([b"FUNCTION", &b"LOAD"[..], text], extras::describe_library(text));
     let reply = match writer.fits(&words) {
@@ -161,7 +161,7 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
             Listed::All(present) if present.values().any(|it| it == text) => {}
             _ => report.print_line(&format!("kept: the target's library {name}, which differs from the backup's")),
         },
-        None => report.print_line(&format!("warning: {what} is left out, because the target refuses it: {error}")),
+        None => report.lose_library(&what, &error),
     }
     Ok(())
 }

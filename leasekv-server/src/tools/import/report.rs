@@ -64,6 +64,8 @@ struct State {
     kept: (u64, &'static str),
     /// Whether the target keeps function libraries that the source may have lost in a restart.
     keeps_libraries: bool,
+    /// Whether the target has refused a library of a backup.
+    has_lost_library: bool,
     /// The number of keys that the source counts in `DBSIZE`, but that its `SCAN` did not return.
     unlisted: u64,
     /// What the summary lists as "left out".
@@ -188,6 +190,12 @@ impl Report {
         Ok(is_new)
     }
 
+    /// Records and reports a library that the target has refused with `error`.
+    pub(super) fn lose_library(&self, library: &str, error: &str) {
+        self.state.borrow_mut().has_lost_library = true;
+        self.print_line(&format!("not carried over: {library}: {}", refused(error)));
+    }
+
     /// Stops counting a key as lost, so that it is copied again. If the copy fails again, the key is not printed twice.
     pub(super) fn allow_retry(&self, database: usize, key: &[u8]) {
         let State { lost, retrying, .. } = &mut *self.state.borrow_mut();
@@ -282,14 +290,15 @@ impl Report {
         if state.differing + state.kept.0 > 0 || state.unlisted > 0 { self.verdict() } else { Ok(()) }
     }
 
-    /// Fails if any key was not carried over, differs or was missing from `SCAN`, or if the target keeps keys or
-    /// libraries that the source lacks.
+    /// Fails if any key or library was not carried over, if a key differs or was missing from `SCAN`, or if the target
+    /// keeps keys or libraries that the source lacks.
     pub(super) fn verdict(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         let mut problems = Vec::new();
         if !state.lost.is_empty() {
             problems.push(format!("{} could not be carried over", counted(state.lost.len() as u64, "key")));
         }
+        problems.extend(state.has_lost_library.then(|| "not all libraries could be carried over".to_owned()));
         if state.differing > 0 {
             let keys = counted(state.differing, "key");
             problems.push(format!(

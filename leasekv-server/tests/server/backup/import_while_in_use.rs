@@ -291,8 +291,16 @@ fn missing_libraries_are_loaded_and_none_is_replaced() {
         }
         let said =
             ["restored the library \"#!lua name=lost", "changed, which differs", "Function moved already exists"];
-        assert!(!run(&mut restore(&file, at, mode), 0, &said).contains("same"));
+        send(&mut client, "DEL first");
+        let output = run(&mut restore(&file, at, mode), 1, &said);
+        assert!(output.contains("not carried over: the library") && !output.contains("name=same"), "{output}");
         assert_eq!(names.map(|name| client.submit(&["FCALL", name, "0"]).text()), ["new", "old", "new", "old"]);
+
+        // Once the cause is removed, another run adds the library, and writes no key again.
+        assert_eq!(client.submit(&["SET", "first", "newer", "GET"]), Value::bulk("kept"));
+        send(&mut client, "FUNCTION DELETE other");
+        run(&mut restore(&file, at, mode), 0, &["restored the library \"#!lua name=moved"]);
+        assert_eq!(strings(&mut client, 0), "first=newer");
         let setting = client.submit(&["CONFIG", "GET", "notify-keyspace-events"]);
         assert_eq!(setting, Value::List(["notify-keyspace-events", "xE"].map(Value::bulk).into()));
     }
