@@ -17,6 +17,7 @@
 //! | `commands`, `replies` | the functions of `redis`, and the tables for error and status replies |
 //! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
 //! | `json`, `msgpack`, `structs` | the functions of `cjson`, `cmsgpack` and `struct` |
+//! | `handles` | keeps a limit of `cmsgpack` for old log entries |
 //! | `stack` | safe access to Lua's stack |
 //! | `arguments`, `error` | the arguments and the errors of these functions |
 //!
@@ -29,6 +30,7 @@ mod engine;
 mod error;
 pub(super) mod format;
 mod functions;
+mod handles;
 mod header;
 mod host;
 mod json;

@@ -1,12 +1,14 @@
 //! The Lua library `cmsgpack`. Its output and errors match Redis. As in Redis, the MessagePack types `bin` and `ext`
 //! are not supported.
 
-use mlua::{MultiValue, Result, Table, Value};
+use mlua::{MultiValue, Result, Value};
 
 use super::arguments::{Arguments, truncated};
 use super::error::ScriptError;
+use super::handles::Handles;
 use super::host::{Account, Function, Host, MAX_RESULTS, return_string};
 use super::numbers::canonical_nan;
+use super::stack::{self, Item, RawStack, Table};
 
 /// The depth at which `pack` writes `nil` instead of a table. This stops the recursion for cyclic tables.
 const MAX_PACKED_DEPTH: usize = 16;
@@ -44,38 +46,37 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() == 0 {
         return Err(args.bad_argument(0, "MessagePack pack needs input."));
     }
-    let mut writer =
-        Writer { args, budget: &*host.budget, needs_order: host.is_legacy(), bytes: Vec::with_capacity(256) };
-    (1..=args.count()).try_for_each(|position| writer.value(args.get(position), 0))?;
+    let (budget, handles) = (&*host.budget, Handles::of(args.lua, host));
+    let mut writer = Writer { args, budget, handles, needs_order: host.is_legacy(), bytes: Vec::with_capacity(256) };
+    (1..=args.count()).try_for_each(|position| stack::read(args.lua, args.get(position), |it| writer.value(it, 0)))?;
     return_string(args, host, &writer.bytes)
 }
 
 struct Writer<'a> {
     args: &'a Arguments<'a>,
     budget: &'a dyn Account,
+    handles: Handles<'a>,
     /// Whether keys are refused that Lua orders by their address.
     needs_order: bool,
     bytes: Vec<u8>,
 }
 
 impl Writer<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+    fn value(&mut self, value: Item, depth: usize) -> Result<()> {
         self.budget.spend(VALUE_STEPS)?;
         match value {
-            Value::Boolean(false) => self.bytes.push(FALSE),
-            Value::Boolean(true) => self.bytes.push(TRUE),
-            Value::Integer(number) => self.number(*number as f64),
-            Value::Number(number) => self.number(canonical_nan(*number)),
-            Value::String(text) => {
-                let text = text.as_bytes();
+            Item::Boolean(false) => self.bytes.push(FALSE),
+            Item::Boolean(true) => self.bytes.push(TRUE),
+            Item::Number(number) => self.number(canonical_nan(number)),
+            Item::String(text) => {
                 self.budget.spend_on_string(text.len())?;
                 match text.len() {
                     len @ ..32 => self.bytes.push(FIX_STR + len as u8),
                     len => self.narrowest(STR_8, 1, len as i64),
                 }
-                self.bytes.extend_from_slice(&text);
+                self.bytes.extend_from_slice(text);
             }
-            Value::Table(table) if depth < MAX_PACKED_DEPTH => self.table(table, depth + 1)?,
+            Item::Table(table) if depth < MAX_PACKED_DEPTH => self.table(table, depth + 1)?,
             _ => self.bytes.push(NIL),
         }
         Ok(self.budget.hold(self.bytes.len())?)
@@ -114,34 +115,32 @@ impl Writer<'_> {
     }
 
     /// Writes a table as an array if its keys are 1 to n, and otherwise as a map.
-    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+    fn table(&mut self, table: Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
         // Do not stop at a key that cannot be packed, such as a table. Each visited key counts towards the script's
         // work limit, and that count must be the same on all members, although their iteration orders may differ.
-        for pair in table.pairs::<Value, Value>() {
-            self.budget.spend(VALUE_STEPS)?;
+        self.handles.pairs(table, |key, _| {
             count += 1;
-            match pair?.0 {
-                Value::Integer(index @ 1..) => highest = highest.max(index),
-                Value::Integer(_) | Value::Number(_) | Value::String(_) | Value::Boolean(_) => {
-                    has_only_indexes = false;
-                }
+            match (key.as_index(), key) {
+                (Some(index), _) => highest = highest.max(index),
+                (_, Item::Number(_) | Item::String(_) | Item::Boolean(_)) => has_only_indexes = false,
                 _ => (has_order, has_only_indexes) = (false, false),
             }
-        }
+            Ok(self.budget.spend(VALUE_STEPS)?)
+        })?;
         if !has_order && self.needs_order {
             let text = "a packed table can only have strings, numbers and booleans as keys";
             return Err(self.args.error(text));
         }
         if has_only_indexes && highest == count {
             self.collection_header(FIX_ARRAY, ARRAY_16, count);
-            return (1..=count).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
+            return (1..=count as usize).try_for_each(|at| self.handles.element(table, at, |it| self.value(it, depth)));
         }
         self.collection_header(FIX_MAP, MAP_16, count);
-        table.for_each(|key: Value, value: Value| {
-            self.value(&key, depth)?;
-            self.value(&value, depth)
+        self.handles.pairs(table, |key, value| {
+            self.value(key, depth)?;
+            self.value(value, depth)
         })
     }
 
@@ -170,8 +169,8 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
         return Err(args.error(&text));
     };
     let takes_all = limit == 0 && offset == 0;
-    let budget = &*host.budget;
-    let mut reader = Reader { args, budget, rest };
+    let mut reader =
+        Reader { args, budget: &*host.budget, handles: Handles::of(args.lua, host), held: Vec::new(), rest };
     let mut values = MultiValue::new();
     while !reader.rest.is_empty() && (takes_all || values.len() < limit) {
         if values.len() + args.count() > MAX_RESULTS {
@@ -179,7 +178,7 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
                 args.error("stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)")
             );
         }
-        values.push_back(reader.value(0)?);
+        values.push_back(stack::build(args.lua, |to| reader.value(0, to).map(|()| reader.held.clear()))?);
     }
     if !takes_all {
         values.push_front(Value::Integer(match reader.rest.len() {
@@ -193,48 +192,77 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
 struct Reader<'a> {
     args: &'a Arguments<'a>,
     budget: &'a dyn Account,
+    handles: Handles<'a>,
+    /// The handles of the values on the stack.
+    held: Vec<Value>,
     /// The unread bytes.
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    fn value(&mut self, depth: usize) -> Result<Value> {
+    /// Pushes the next value. It calls itself for each level, so the other work is in functions of its own.
+    fn value(&mut self, depth: usize, to: &mut RawStack) -> Result<()> {
+        let (count, is_map) = self.begin(depth, to)?;
+        self.hold(to.peek(0))?;
+        let held = self.held.len();
+        for index in 1..=count {
+            match is_map {
+                true => self.value(depth + 1, to)?,
+                false => to.push_number(index as f64),
+            }
+            self.value(depth + 1, to)?;
+            self.store(index, is_map, to)?;
+            self.held.truncate(held);
+        }
+        Ok(())
+    }
+
+    /// Pushes a scalar or an empty table. Returns the number of elements that follow, and whether they have keys.
+    fn begin(&mut self, depth: usize, to: &mut RawStack) -> Result<(u64, bool)> {
         self.budget.spend(VALUE_STEPS)?;
         let marker = self.take(1)?[0];
-        let (count, is_map) = match marker {
+        let contents = match marker {
             FIX_MAP..FIX_ARRAY => ((marker - FIX_MAP).into(), true),
             FIX_ARRAY..FIX_STR => ((marker - FIX_ARRAY).into(), false),
             ARRAY_16..MAP_16 => (self.unsigned(2 << (marker - ARRAY_16))?, false),
             MAP_16..FIX_NEGATIVE => (self.unsigned(2 << (marker - MAP_16))?, true),
-            _ => return self.scalar(marker),
+            _ => return self.scalar(marker, to).map(|()| (0, false)),
         };
         if depth == MAX_UNPACKED_DEPTH {
             return Err(self.args.error("Too many nested tables in input."));
         }
         // Do not preallocate the table, because Redis does not. A script could see the difference: a table's capacity
         // affects the iteration order, and the result of `#` if the table has holes.
-        let table = self.args.lua.create_table()?;
-        for index in 1..=count {
-            let key = match is_map {
-                true => self.value(depth + 1)?,
-                false => Value::Number(index as f64),
-            };
-            let value = self.value(depth + 1)?;
-            check_key(&key)?;
-            self.budget.grow_table(index as usize - 1, !is_map)?;
-            table.raw_set(key, value)?;
-        }
-        Ok(Value::Table(table))
+        to.push_table(0, 0);
+        Ok(contents)
     }
 
-    fn scalar(&mut self, marker: u8) -> Result<Value> {
+    fn hold(&mut self, item: Item) -> Result<()> {
+        self.held.extend(self.handles.take(item)?);
+        Ok(())
+    }
+
+    /// Pops a key and a value, which are element number `index` of the table below.
+    fn store(&self, index: u64, is_map: bool, to: &mut RawStack) -> Result<()> {
+        check_key(to.peek(1))?;
+        self.budget.grow_table(index as usize - 1, !is_map)?;
+        Ok(to.set()?)
+    }
+
+    fn scalar(&mut self, marker: u8, to: &mut RawStack) -> Result<()> {
         let number = match marker {
-            NIL => return Ok(Value::Nil),
-            FALSE | TRUE => return Ok(Value::Boolean(marker == TRUE)),
-            FIX_STR..NIL => return self.string((marker - FIX_STR).into()),
+            NIL => {
+                to.push_nil();
+                return Ok(());
+            }
+            FALSE | TRUE => {
+                to.push_boolean(marker == TRUE);
+                return Ok(());
+            }
+            FIX_STR..NIL => return self.string((marker - FIX_STR).into(), to),
             STR_8..ARRAY_16 => {
                 let len = self.unsigned(1 << (marker - STR_8))?;
-                return self.string(len as usize);
+                return self.string(len as usize, to);
             }
             ..FIX_MAP | FIX_NEGATIVE.. => marker.cast_signed().into(),
             FLOAT_32 => f32::from_bits(self.unsigned(4)? as u32).into(),
@@ -248,13 +276,15 @@ impl<'a> Reader<'a> {
             }
             _ => return Err(self.args.error("Bad data format in input.")),
         };
-        Ok(Value::Number(canonical_nan(number)))
+        to.push_number(canonical_nan(number));
+        Ok(())
     }
 
-    fn string(&mut self, len: usize) -> Result<Value> {
+    fn string(&mut self, len: usize, to: &mut RawStack) -> Result<()> {
         let text = self.take(len)?;
         self.budget.spend_on_string(len)?;
-        self.args.lua.create_string(text).map(Value::String)
+        to.push_string(text);
+        Ok(())
     }
 
     fn unsigned(&mut self, width: usize) -> Result<u64> {
@@ -270,10 +300,10 @@ impl<'a> Reader<'a> {
 }
 
 /// Rejects nil and NaN as table keys, with the same error messages as Lua.
-fn check_key(key: &Value) -> Result<()> {
+fn check_key(key: Item) -> Result<()> {
     let problem = match key {
-        Value::Nil => "table index is nil",
-        Value::Number(number) if number.is_nan() => "table index is NaN",
+        Item::Nil => "table index is nil",
+        Item::Number(number) if number.is_nan() => "table index is NaN",
         _ => return Ok(()),
     };
     Err(ScriptError::Text(problem.into()).into())

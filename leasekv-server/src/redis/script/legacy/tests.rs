@@ -266,6 +266,24 @@ fn unpacking_has_limits() {
     }
 }
 
+/// The numbers are the highest with which release 0.11.0 has run these scripts at this log version.
+#[test]
+fn cmsgpack_runs_out_of_handles_where_it_did() {
+    let more = ["s"; 200].join(", ");
+    for (call, most) in [
+        (format!("pack({{a = {{b = {{c = 'x', d = 'y'}}}}}}, {more}, unpack(held))"), 7_779),
+        (format!("pack({{{{{{'x'}}}}}}, {more}, unpack(held))"), 7_783),
+        (r"unpack(('\160'):rep(#held) .. ('\129\160'):rep(200) .. '\160')".to_owned(), 7_585),
+        (r"unpack(('\160'):rep(#held) .. ('\145'):rep(200) .. '\1')".to_owned(), 7_786),
+    ] {
+        let run = |count| {
+            eval(&format!("local s, held = '', {{}} for i = 1, {count} do held[i] = s end cmsgpack.{call} return 1"))
+        };
+        assert_eq!(run(most), ":1", "{call}");
+        assert!(run(most + 1).contains("out of Lua stack"), "{call}");
+    }
+}
+
 /// Newer versions of the log format give scripts more libraries and let them do more work. Older versions must keep
 /// their restrictions, or replaying an old log would give different results.
 #[test]
