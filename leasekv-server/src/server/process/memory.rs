@@ -18,7 +18,7 @@ use super::machine::MemoryLimits;
 use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, ProcessMemory};
 
 /// An upper bound on how fast a process can take memory.
-const BYTES_PER_MICROSECOND: u128 = 16 << 10;
+const BYTES_PER_MICROSECOND: usize = 16 << 10;
 const MEASURING_INTERVAL: Duration = Duration::from_millis(1);
 /// The longest tick of a kernel.
 const COARSE_LAG: Duration = Duration::from_millis(10);
@@ -65,6 +65,8 @@ impl Sizes {
 #[derive(Clone, Copy, Debug)]
 struct Measurement {
     sizes: Sizes,
+    /// The room for a short allocation, and for a long one.
+    rooms: [isize; 2],
     at: Instant,
     /// The same by [`coarse_time`].
     coarse_at: Duration,
@@ -75,6 +77,8 @@ struct Measurement {
 #[derive(Debug)]
 pub(crate) struct Gauge {
     limits: MemoryLimits,
+    /// The least of `limits`.
+    limit: usize,
     at_start: Sizes,
     last: Mutex<Measurement>,
 }
@@ -83,8 +87,16 @@ impl Gauge {
     /// Create it before the keys are loaded. Returns `None` if the system does not tell the process's size.
     pub(crate) fn new(limits: MemoryLimits) -> Option<Gauge> {
         let sizes = Sizes::read()?;
-        let last = Mutex::new(Measurement::of(sizes, false));
-        Some(Gauge { limits, at_start: sizes, last })
+        let last = Mutex::new(Measurement::of(sizes, limits, sizes, false));
+        Some(Gauge { limits, limit: limits.least().unwrap_or(usize::MAX), at_start: sizes, last })
+    }
+
+    fn repeat(&self, last: &mut Measurement, releases: bool) {
+        if releases {
+            mimalloc::collect(true);
+        }
+        // Reading fails if the process has no file descriptor left.
+        *last = Measurement::of(Sizes::read().unwrap_or(last.sizes), self.limits, self.at_start, releases);
     }
 }
 
@@ -98,42 +110,35 @@ fn coarse_time() -> Duration {
 }
 
 impl Measurement {
-    fn of(sizes: Sizes, follows_release: bool) -> Measurement {
-        Measurement { sizes, at: Instant::now(), coarse_at: coarse_time(), follows_release }
-    }
-
-    fn repeat(&mut self, releases: bool) {
-        if releases {
-            mimalloc::collect(true);
-        }
-        // Reading fails if the process has no file descriptor left.
-        *self = Measurement::of(Sizes::read().unwrap_or(self.sizes), releases);
+    fn of(sizes: Sizes, limits: MemoryLimits, at_start: Sizes, follows_release: bool) -> Measurement {
+        let rooms = [0, LONG_ALLOCATION_BYTES].map(|wanted| sizes.room(wanted, limits, at_start));
+        Measurement { sizes, rooms, at: Instant::now(), coarse_at: coarse_time(), follows_release }
     }
 }
 
 impl ProcessMemory for Gauge {
     fn limit(&self) -> usize {
-        self.limits.least().unwrap_or(usize::MAX)
+        self.limit
     }
 
     fn room(&self, wanted: usize, may_release: bool) -> isize {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = |it: &Measurement| it.sizes.room(wanted, self.limits, self.at_start);
+        let room = |it: &Measurement| it.rooms[usize::from(wanted >= LONG_ALLOCATION_BYTES)];
         let spare = |it: &Measurement| usize::try_from(room(it)).ok()?.checked_sub(wanted);
         let spare_bytes = spare(&last);
         let may_be_used_up =
-            |age: Duration| spare_bytes.is_none_or(|it| age.as_micros() * BYTES_PER_MICROSECOND > it as u128);
+            |age: Duration| spare_bytes.is_none_or(|it| age.as_micros() > (it / BYTES_PER_MICROSECOND) as u128);
         // Each command of a script asks several times.
         if !may_be_used_up(coarse_time().saturating_sub(last.coarse_at) + COARSE_LAG) {
             return room(&last);
         }
         let age = last.at.elapsed();
         if age >= MEASURING_INTERVAL && may_be_used_up(age) {
-            last.repeat(false);
+            self.repeat(&mut last, false);
         }
         // Freed memory stays resident for up to two seconds. It must not cause a refusal.
         if may_release && spare(&last).is_none() && !last.follows_release {
-            last.repeat(true);
+            self.repeat(&mut last, true);
         }
         room(&last)
     }
@@ -146,7 +151,7 @@ impl ProcessMemory for Gauge {
     }
 
     fn release(&self) {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).repeat(true);
+        self.repeat(&mut self.last.lock().unwrap_or_else(PoisonError::into_inner), true);
     }
 }
 
