@@ -39,7 +39,7 @@ const CHANGES: &[Change] = &[
     ("lstrlib.c", "#include \"lualib.h\"", "@\n#include \"lstate.h\""),
     ("lcode.c", "#include \"ltable.h\"", "@\n#include \"lstate.h\""),
     // Strings are hashed in full.
-    ("lstring.c", "for (l1=l; l1>=step; l1-=step)", "if (G(L)->meter) h = meter_hash(str, l); else @"),
+    ("lstring.c", "for (l1=l; l1>=step; l1-=step)", "if (G(L)->meter) h = meter_hash(G(L)->meter, str, l); else @"),
     // Work.
     ("lvm.c", "const Instruction *pc;", "@ Meter *const meter = G(L)->meter;"),
     ("lvm.c", "if ((L->hookmask & (LUA_MASKLINE | LUA_MASKCOUNT)) &&",

@@ -26,7 +26,7 @@
 
 /* An instruction costs one more unit of work for this many bytes of the largest value. */
 #define WEIGHT_BYTES 8192
-/* Longer strings are hashed a word at a time. */
+/* Longer strings get a quicker hash. */
 #define SHORT_BYTES 1024
 /* When the spare blocks take more than this, all of them are freed. */
 #define MAX_SPARE_BYTES (128 << 10)
@@ -131,17 +131,9 @@ void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_byte
 }
 
 /* Short strings get the same hash as in Redis, so that `pairs` has the same order. */
-unsigned int meter_hash(const char *text, size_t len) {
+unsigned int meter_hash(const Meter *meter, const char *text, size_t len) {
   unsigned int hash = (unsigned int)len;
-  if (len > SHORT_BYTES) {
-    uint64_t wide = len, word;
-    for (; len >= sizeof word; len -= sizeof word) {
-      memcpy(&word, text + len - sizeof word, sizeof word);
-      wide = (wide ^ word) * 0x9E3779B97F4A7C15u;
-      wide ^= wide >> 32;
-    }
-    hash = (unsigned int)wide;
-  }
+  if (len > SHORT_BYTES) return meter->hash_long(text, len);
   for (; len > 0; len--) hash ^= (hash << 5) + (hash >> 2) + (unsigned char)text[len - 1];
   return hash;
 }
@@ -153,7 +145,7 @@ int meter_attach(lua_State *L, Meter *meter) {
   luaC_fullgc(L);
   for (slot = 0; slot < G(L)->strt.size; slot++) {
     for (object = G(L)->strt.hash[slot]; object; object = object->gch.next) {
-      if (gco2ts(object)->hash != meter_hash(getstr(rawgco2ts(object)), gco2ts(object)->len)) return 0;
+      if (gco2ts(object)->hash != meter_hash(meter, getstr(rawgco2ts(object)), gco2ts(object)->len)) return 0;
     }
   }
   G(L)->meter = meter;

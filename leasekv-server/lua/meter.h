@@ -27,6 +27,8 @@ typedef struct Meter {
   size_t stack_end;
   /* Refills `fuel`, or sets `stop`. It may collect garbage. */
   void (*poll)(const struct Meter *);
+  /* A quick hash for long strings. */
+  unsigned int (*hash_long)(const char *text, size_t len);
   /* Why the script must stop; 0 if it may go on. */
   unsigned char stop;
   /* Whether a script has control, and not Rust code, which may write to any table and must not be left by a jump. */
@@ -88,6 +90,6 @@ void meter_reserve(lua_State *L, size_t bytes, size_t scanned);
 /* Like the state's allocator, but with spare blocks. */
 void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_bytes);
 void meter_free_spare(lua_State *L);
-unsigned int meter_hash(const char *text, size_t len);
+unsigned int meter_hash(const Meter *meter, const char *text, size_t len);
 
 #endif

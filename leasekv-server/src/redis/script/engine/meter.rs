@@ -6,12 +6,13 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::ffi::c_int;
+use std::ffi::{c_int, c_uint};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::{self, NonNull};
 use std::rc::Rc;
 
 use mlua::{Function, Lua, lua_State};
+use twox_hash::XxHash3_64;
 
 use crate::redis::script::error::ScriptError;
 use crate::redis::script::host::Account;
@@ -44,6 +45,7 @@ struct Shared {
     ceiling: Cell<usize>,
     stack_end: Cell<usize>,
     poll: extern "C" fn(*const Shared),
+    hash_long: unsafe extern "C" fn(*const u8, usize) -> c_uint,
     stop: Cell<u8>,
     in_script: Cell<bool>,
     raises: Cell<bool>,
@@ -103,6 +105,13 @@ extern "C" fn poll(shared: *const Shared) {
     meter.guard(|| meter.poll());
 }
 
+/// # Safety
+/// `text` must point to `len` bytes.
+unsafe extern "C" fn hash_long(text: *const u8, len: usize) -> c_uint {
+    // SAFETY: The caller vouches for the bytes.
+    XxHash3_64::oneshot(unsafe { std::slice::from_raw_parts(text, len) }) as c_uint
+}
+
 impl MeteredLua {
     /// Attaches a meter to a new state, of which there must be no other handle.
     pub(super) fn new(lua: Lua) -> mlua::Result<MeteredLua> {
@@ -113,6 +122,7 @@ impl MeteredLua {
                 ceiling: Cell::new(usize::MAX),
                 stack_end: Cell::new(0),
                 poll,
+                hash_long,
                 stop: Cell::new(RUNNING),
                 in_script: Cell::new(false),
                 raises: Cell::new(false),
