@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::child;
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until, write_until};
 use crate::operator::run_with_status;
 use crate::ways::{PLAIN, WRITES, on_each_route};
 
@@ -32,7 +32,7 @@ fn set_aside(data: &Path) -> usize {
 fn the_history_outlasts_a_snapshot_and_a_copy_of_the_directory_until_it_is_switched_off() {
     let mut cluster = Cluster::with_data(1, &[]);
     let (data, text) = (cluster.data_dir(0), "x".repeat(8 << 20));
-    wait_until("a snapshot has replaced a segment", || {
+    write_until("a snapshot has replaced a segment", text.len(), || {
         cluster.submit_with_retries(&["SET", "large", &text]);
         (!data.join("log-000000000001").exists()).then_some(())
     });

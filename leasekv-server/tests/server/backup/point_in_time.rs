@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use super::dump_at::{PROGRAM, run_with_input};
 use crate::child;
 use crate::client::Value;
-use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until, write_until};
 use crate::operator::run_with_status;
 
 fn command(data: &Path, arguments: &[&str]) -> Command {
@@ -56,7 +56,7 @@ fn present(backup: &str, keys: &str) -> String {
 /// Writes until a snapshot has replaced the segment `number`.
 fn outgrow_segment(cluster: &Cluster, number: u64) {
     let (path, text) = (cluster.data_dir(0).join(format!("log-{number:012}")), "x".repeat(8 << 20));
-    wait_until("a snapshot has replaced the segment", || {
+    write_until("a snapshot has replaced the segment", text.len(), || {
         cluster.submit_with_retries(&["SET", "large", &text]);
         cluster.submit_with_retries(&["DEL", "large"]);
         (!path.exists()).then_some(())

@@ -1,7 +1,7 @@
 //! Tests of numbered databases (`SELECT`).
 
 use crate::client::{Client, Value, assert_matches, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, write_until};
 
 fn select(client: &mut Client, database: usize) {
     let reply = client.submit(&["SELECT", &database.to_string()]);
@@ -60,7 +60,7 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
     let mut client = cluster.client(0);
     select(&mut client, 7);
     let value = "x".repeat(1 << 20);
-    wait_until("a snapshot is stored", || {
+    write_until("a snapshot is stored", value.len(), || {
         assert_eq!(client.submit(&["SET", "large", &value]), Value::ok());
         cluster.log(0).contains("storing a snapshot").then_some(())
     });

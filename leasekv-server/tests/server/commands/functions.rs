@@ -3,7 +3,7 @@
 use crate::backup::dump_at::{PROGRAM, run_with_input};
 use crate::child;
 use crate::client::{Client, Value, assert_matches, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, write_until};
 
 const LIBRARY: &str = "#!lua name=counters
     redis.register_function('add', function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end)
@@ -40,7 +40,7 @@ fn a_library_outlives_a_failover_a_snapshot_and_a_restart() {
     let expected = Value::List(vec![Value::ok(), Value::bulk("others"), Value::Integer(3)]);
     assert_eq!(pipeline(&mut client, &changes)[4], expected);
     let (segment, text) = (cluster.data_dir(cluster.leader()).join("log-000000000001"), "x".repeat(8 << 20));
-    wait_until("a snapshot has replaced the segment", || {
+    write_until("a snapshot has replaced the segment", text.len(), || {
         pipeline(&mut client, &[&["SET", "large", &text], &["DEL", "large"]]);
         (!segment.exists()).then_some(())
     });

@@ -1,7 +1,7 @@
 //! Tests that `ONCE` runs a write once, whatever other clients do, and whatever happens to the members.
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until, write_until};
 
 /// An increment whose reply is too long to stay with an older token.
 const LARGE: i64 = 1_000_000_000_000;
@@ -46,7 +46,7 @@ fn tokens_outlast_other_clients_a_snapshot_a_failover_and_a_restart() {
 
     // The log moves on until the third member needs a snapshot, and the others have stored one.
     let value = "x".repeat(1 << 20);
-    wait_until("a snapshot is stored", || {
+    write_until("a snapshot is stored", value.len(), || {
         assert_eq!(client.submit(&["SET", "filler", &value]), Value::ok());
         cluster.log(follower).contains("storing a snapshot").then_some(())
     });

@@ -430,6 +430,16 @@ pub(crate) fn wait_until<T>(what: &str, mut check: impl FnMut() -> Option<T>) ->
     retry_until(what, || check().ok_or("not yet"))
 }
 
+/// Like [`wait_until`], for a `check` that writes `bytes` each time to cause a snapshot. The timeout begins only once
+/// a snapshot is due, because writing that much can itself take a minute on a busy machine.
+#[track_caller]
+pub(crate) fn write_until(what: &str, bytes: usize, mut check: impl FnMut() -> Option<()>) {
+    const BYTES_PER_SNAPSHOT: usize = 64 << 20;
+    if (0..=BYTES_PER_SNAPSHOT / bytes).all(|_| check().is_none()) {
+        wait_until(what, check);
+    }
+}
+
 /// Like [`wait_until`], but a failure shows the last error, such as an unwanted reply.
 #[track_caller]
 fn retry_until<T, E: Debug>(what: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
