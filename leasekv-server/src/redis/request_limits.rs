@@ -123,13 +123,20 @@ pub struct DiskRoom {
     pub for_others: usize,
     /// The size up to which a request that adds no data runs even without room.
     pub small_bytes: usize,
+    /// The size up to which the tokens of `ONCE` may grow without room.
+    pub token_bytes: usize,
     /// The free space. No request may log more than half of it, however much data it removes.
     pub free_bytes: usize,
 }
 
 impl DiskRoom {
-    pub const UNLIMITED: DiskRoom =
-        DiskRoom { for_growth: usize::MAX, for_others: usize::MAX, small_bytes: usize::MAX, free_bytes: usize::MAX };
+    pub const UNLIMITED: DiskRoom = DiskRoom {
+        for_growth: usize::MAX,
+        for_others: usize::MAX,
+        small_bytes: usize::MAX,
+        token_bytes: usize::MAX,
+        free_bytes: usize::MAX,
+    };
 
     /// The room that is left once `bytes` are used.
     pub fn without(self, bytes: usize) -> DiskRoom {
@@ -439,7 +446,8 @@ mod tests {
 
     #[test]
     fn a_request_fits_if_the_disk_has_room_for_its_log_and_its_share_of_two_snapshots() {
-        let room = DiskRoom { for_growth: 1_100, for_others: 1_300, small_bytes: 50, free_bytes: 3_000 };
+        let room =
+            DiskRoom { for_growth: 1_100, for_others: 1_300, small_bytes: 50, token_bytes: 0, free_bytes: 3_000 };
         for (used, most_logged, sizes, is_growth) in [
             (1_000, 60, [500, 540], true),
             (1_000, 50, [500, 550], true),

@@ -7,7 +7,7 @@ use super::execution::trial_tests::{commit, submit};
 use super::tests::{exec, restore, run, snapshot_chunks};
 use super::*;
 use crate::redis::script::sha1;
-use crate::redis::{Protocol, look_up, pack};
+use crate::redis::{DiskRoom, Protocol, look_up, pack};
 
 const FIVE_MINUTES_MS: u64 = 300_000;
 const GONE: &str = "-ERR the write with this token has run, but its reply is no longer kept";
@@ -238,6 +238,34 @@ fn a_queue_drains_however_much_memory_the_tokens_take() {
     keyspace.set_limits(RequestLimits { max_memory: Some(1_000), ..RequestLimits::default() });
     assert!(keyspace.used_memory() > 1_000 + MAX_VALUE_BYTES);
     assert_eq!(tried(&mut keyspace, "lmove queue active left left"), "$1 a");
+}
+
+#[test]
+fn tokens_take_only_their_share_of_a_disk_without_room() {
+    let on_full_disk = |keyspace: &mut Keyspace, token_bytes, line: &str| {
+        let (args, mut reply) = (words(line), Vec::new());
+        keyspace.trial(keyspace.clock(), 1 << 20, |trial| {
+            let no_room =
+                DiskRoom { for_growth: 0, for_others: 0, small_bytes: 4_096, token_bytes, free_bytes: 1 << 20 };
+            (trial.lacks_disk, trial.disk_room) = (true, no_room);
+            trial.request(look_up(&args).expect("a command"), &args, &mut Reply::new(Protocol::Resp2, &mut reply));
+        });
+        !reply.starts_with(b"-MISCONF")
+    };
+    let mut keyspace = Keyspace::latest(1);
+    run(&mut keyspace, &format!("once known set large {}", "x".repeat(1_000)));
+    run(&mut keyspace, "set lock owner");
+    add_tokens(&mut keyspace, 1_000);
+    for (token_bytes, line, runs) in [
+        (1 << 20, "once new pexpire lock 1000", true),
+        (1_000, "once new pexpire lock 1000", false),
+        (1_000, "once new del missing", false),
+        (1_000, "once new del large", true),
+        (1_000, "once known set large x", true),
+        (1_000, "pexpire lock 1000", true),
+    ] {
+        assert_eq!(on_full_disk(&mut keyspace, token_bytes, line), runs, "{token_bytes}: {line}");
+    }
 }
 
 #[test]

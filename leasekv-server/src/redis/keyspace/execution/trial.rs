@@ -95,6 +95,8 @@ struct Usage {
     memory_before: usize,
     /// [`Keyspace::token_memory`] before the request. Its own tokens must not make it fail.
     token_memory: usize,
+    /// The size of all tokens before the request.
+    token_bytes_before: usize,
     /// [`Keyspace::bytes`] before the request.
     bytes_before: usize,
     /// The length of the outcome before the request.
@@ -287,6 +289,7 @@ impl Trial<'_> {
             key_bytes_before: self.keyspace.key_bytes(),
             memory_before: self.keyspace.key_memory(),
             token_memory: self.keyspace.token_memory(),
+            token_bytes_before: self.keyspace.replicated.tokens.bytes(),
             bytes_before: self.keyspace.bytes(),
             outcome_before: self.outcome.len(),
             ..Usage::default()
@@ -351,8 +354,13 @@ impl Trial<'_> {
         if self.lacks_disk && usage.has_added && (added > 0 || logged > PART_BYTES) {
             return Some(Limit::Disk);
         }
-        let room = self.disk_room_after(usage.outcome_before, usage.bytes_before);
+        let mut room = self.disk_room_after(usage.outcome_before, usage.bytes_before);
         let sizes = [usage.bytes_before, self.keyspace.bytes()];
+        // No client can free tokens, so they must not take the room for the next snapshot.
+        let token_bytes = self.keyspace.replicated.tokens.bytes();
+        if token_bytes > usage.token_bytes_before.max(room.token_bytes) && sizes[1] > sizes[0] {
+            room.small_bytes = 0;
+        }
         if !room.fits(logged, sizes, usage.has_added && added > 0) {
             return Some(Limit::Disk);
         }
