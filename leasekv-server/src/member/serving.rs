@@ -265,10 +265,10 @@ impl Member {
     }
 
     /// Enables pausing: while too many replies are unsent, a read is postponed, so that replies cannot fill the memory.
-    /// The driver must later [`resume`](Self::resume) that read.
-    pub(crate) fn allow_pauses(&mut self) {
-        let options = &self.core.options;
-        self.clients.paused.max_turn_bytes = Some((options.max_reply_bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
+    /// The driver must later [`resume`](Self::resume) that read. `tight_bytes` is the memory for replies, if it is scarce.
+    pub(crate) fn allow_pauses(&mut self, tight_bytes: Option<usize>) {
+        let bytes = self.core.options.max_reply_bytes.min(tight_bytes.unwrap_or(usize::MAX));
+        self.clients.paused.max_turn_bytes = Some((bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
     }
 
     /// Whether a request of the connection has yet to run.

@@ -220,6 +220,13 @@ impl Limits {
         bytes >= ALWAYS_ALLOWED_BYTES && !self.has_room_for(bytes / 2)
     }
 
+    /// The memory that clients may share once they hold [too much](Self::is_too_much_to_hold): what the process has left
+    /// after `promised_bytes`, but no more than the `bytes` that they have.
+    pub(crate) fn left_to_share(&self, bytes: usize, promised_bytes: usize) -> usize {
+        let room = self.process.as_ref().map_or(isize::MAX, |it| it.room(bytes.max(LONG_ALLOCATION_BYTES), false));
+        usize::try_from(room).unwrap_or(0).saturating_sub(promised_bytes).min(bytes).max(ALWAYS_ALLOWED_BYTES)
+    }
+
     /// The reply to a request that has reached `limit`.
     pub(super) fn error(&self, limit: Limit) -> Error {
         let reason = match limit {

@@ -107,11 +107,11 @@ pub(super) fn limit_buffers(shared: &mut Shared) {
     while has_too_many_replies(shared) && disconnect_largest(shared, |connection| connection.measured_usage.replies) {}
 }
 
-/// If unsent replies exceed `--max-buffers`, disconnects one client that is not reading its replies at all. Among
+/// If unsent replies exceed [their budget](Shared::reply_budget), disconnects one client that is not reading its replies at all. Among
 /// several such clients, it chooses the one with the most unsent bytes. Slow readers can stay, because backpressure
 /// keeps their buffers from growing.
 pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
-    if shared.connections.buffer_usage.replies > shared.settings.max_buffer_bytes {
+    if shared.connections.buffer_usage.replies > shared.reply_budget() {
         let is_stuck = |since: Time| now.since(since) >= LOW_MEMORY_STALL_TIMEOUT;
         disconnect_largest(shared, |connection| match connection.stuck_since {
             Some(since) if is_stuck(since) => connection.measured_usage.replies,
@@ -138,10 +138,12 @@ fn disconnect_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize)
         return false;
     };
     let limit = shared.settings.max_buffer_bytes;
-    shared
-        .connections
-        .closings
-        .log(from, &format!("it buffers {bytes} bytes, and all clients together exceed --max-buffers of {limit}"));
+    shared.connections.closings.log(
+        from,
+        &format!(
+            "it buffers {bytes} bytes, and all clients together exceed --max-buffers of {limit}, or the memory left"
+        ),
+    );
     close_now(Connections::index_of(number), shared);
     true
 }

@@ -129,7 +129,7 @@ impl Server {
         shared.node.member.take_skipped();
         // Let the member pause read requests whose replies do not fit into the buffers. The module `resuming` continues
         // them.
-        shared.node.member.allow_pauses();
+        shared.node.member.allow_pauses(None);
         ports.update_standalone(&mut shared, &mut output);
         Ok(Server {
             ports,
@@ -158,6 +158,8 @@ impl Server {
                 self.handle_events(events);
                 self.reloaders.advance(&mut self.shared, &mut self.output);
                 self.read_input();
+                let tight_bytes = self.shared.tight_reply_budget();
+                self.shared.node.member.allow_pauses(tight_bytes);
                 Ok(Some(Phase::Step))
             }
             Phase::Step => {

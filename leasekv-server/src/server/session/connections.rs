@@ -78,6 +78,8 @@ pub(crate) struct BufferUsage {
     pub requests: usize,
     /// The memory for unsent replies, plus an estimate for the replies to requests that are not answered yet.
     pub replies: usize,
+    /// That estimate alone.
+    pub expected: usize,
 }
 
 impl BufferUsage {
@@ -141,6 +143,7 @@ impl Connection {
                 requests: self.input.len() + client.queued_bytes(),
                 // Count the whole output buffer, including bytes that were sent but not yet freed.
                 replies: self.output.held_bytes() + client.held_bytes(),
+                expected: client.expected_bytes(),
             },
             _ => BufferUsage::default(),
         }
@@ -295,6 +298,7 @@ impl Connections {
         let (before, now) = (connection.measured_usage, connection.buffer_usage());
         self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
         self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
+        self.buffer_usage.expected = self.buffer_usage.expected - before.expected + now.expected;
         connection.measured_usage = now;
         let index = Self::index_of(connection.id);
         self.table[index] = Some(connection);
@@ -304,6 +308,7 @@ impl Connections {
     pub(crate) fn remove(&mut self, connection: &Connection) {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
+        self.buffer_usage.expected -= connection.measured_usage.expected;
         self.slots.release(connection.id);
         self.monitors.remove(connection.id, Self::index_of(connection.id));
         self.free.push(Self::index_of(connection.id));

@@ -26,12 +26,16 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// The memory for the replies to all clients, in bytes. It is `--max-buffers`, unless the process has less left.
-    pub(super) fn reply_budget(&self) -> usize {
-        let (used, configured) = (self.connections.buffer_usage.replies, self.settings.max_buffer_bytes);
-        match self.keyspace().process_limits().is_too_much_to_hold(used) {
-            true => configured.min(used),
-            false => configured,
-        }
+    pub(crate) fn reply_budget(&self) -> usize {
+        self.settings.max_buffer_bytes.min(self.tight_reply_budget().unwrap_or(usize::MAX))
+    }
+
+    /// What the process has left for replies, if they take too much of its memory.
+    pub(crate) fn tight_reply_budget(&self) -> Option<usize> {
+        let (usage, limits) = (self.connections.buffer_usage, self.keyspace().process_limits());
+        // An expected reply is not yet part of the process's size, and will be copied on its way to the connection.
+        let bytes = usage.replies.saturating_add(usage.expected.saturating_mul(4));
+        limits.is_too_much_to_hold(bytes).then(|| limits.left_to_share(usage.replies, usage.expected))
     }
 
     /// This member's command statistics.

@@ -237,6 +237,26 @@ fn a_client_that_does_not_read_its_replies_waits_while_others_are_served() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn many_clients_with_pipelines_of_reads_share_the_memory_that_is_left() {
+    let cluster = limited(3);
+    store_strings(&mut cluster.patient_client(), 15);
+    for (position, bytes, count) in [(0, 10_000, 1_000), (1, 8_000_000, 2), (2, 500_000, 20)] {
+        let mut readers = Vec::from_iter((0..30).map(|_| patient(cluster.standalone_client(position))));
+        readers.iter_mut().for_each(|it| send_numbered(it, &format!("GETRANGE k0 1 {bytes}"), count));
+        let mut client = cluster.client(position);
+        wait_until("replies pile up", || (info_number(&mut client, "mem_clients_normal") > 8 * MIB).then_some(()));
+        std::thread::scope(|threads| {
+            for mut reader in readers {
+                let is_whole = move |reply| matches!(reply, Value::Bulk(value) if value.len() == bytes);
+                threads.spawn(move || assert!((0..count).all(|_| is_whole(reader.read().expect("a reply")))));
+            }
+        });
+    }
+    assert_healthy(&cluster);
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_pop_or_a_copy_of_a_whole_large_collection_gets_oom_and_smaller_pops_empty_it() {
     for (add, pop, others) in [
         ("RPUSH", "LPOP", &["LRANGE all 0 -1", "LMPOP 1 all LEFT COUNT 1000"][..]),

@@ -208,7 +208,7 @@ fn caller_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
     let header_bytes = |number: usize| number.to_string().len() + 3;
     let encoded: usize = args.iter().map(|arg| header_bytes(arg.len()) + arg.len() + 2).sum();
     let requests = header_bytes(args.len()) + encoded;
-    let held = BufferUsage { requests, replies: caller.output.len() + caller.client.held_bytes() };
+    let held = BufferUsage { requests, replies: caller.output.len() + caller.client.held_bytes(), expected: 0 };
     let (number, from, since) = (caller.connection_id, caller.from, caller.since);
     line(number, from, since, held, args.iter().map(|arg| arg.len()).sum(), caller.client, now)
 }
@@ -245,7 +245,7 @@ fn line(
     let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
     let local = client.local_address.map(|address| address.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
-    let (BufferUsage { requests, replies }, user) = (held, client.user_name());
+    let (BufferUsage { requests, replies, .. }, user) = (held, client.user_name());
     let (queued, queued_bytes) =
         client.transaction.as_ref().map_or((-1, 0), |open| (open.count().cast_signed(), open.bytes()));
     format!(
