@@ -164,6 +164,28 @@ fn a_short_pipeline_of_long_values_gets_oom_and_the_members_restart() {
     assert_eq!(cluster.submit_with_retries(&["SET", "new", "1"]), Value::ok());
 }
 
+/// Only the leader can refuse a write, and its process may have more room than a follower's.
+#[test]
+fn a_follower_stores_long_values_in_the_memory_of_deleted_short_ones() {
+    let mut cluster = Cluster::with_data(3, &[&[STANDALONE], LONG_REQUESTS].concat());
+    let follower = (cluster.leader() + 1) % 3;
+    cluster.kill(follower);
+    cluster.set_shell_prelude(LIMIT);
+    cluster.restart(follower);
+    assert_healthy(&cluster);
+    // The replies show that the follower has applied the writes.
+    let mut client = patient(cluster.standalone_client(follower));
+    for length in [8_000, 2_000_000] {
+        let count = 10_000_000 / length;
+        for part in 0..24 {
+            let replies = pipeline(&mut client, &format!("SETRANGE k{part}-# {} x", length - 1), count);
+            assert!(replies.iter().all(|reply| reply.integer() == length as i64));
+        }
+        assert_eq!(client.submit(&["FLUSHALL", "SYNC"]).text(), "OK");
+    }
+    assert_healthy(&cluster);
+}
+
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_script_that_allocates_without_end_gets_oom_wherever_it_is_sent() {
