@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgGroup, Args, Parser, Subcommand};
@@ -24,7 +25,7 @@ type Addresses = Vec<String>;
 
 /// A replicated, durable key-value store for Redis clients
 #[derive(Debug, Parser)]
-#[command(name = PROGRAM, bin_name = PROGRAM, version = &*version().leak(), override_usage = USAGE, after_help = NOTES)]
+#[command(name = PROGRAM, bin_name = PROGRAM, version = VERSION.as_str(), override_usage = USAGE, after_help = NOTES)]
 #[command(long_about = "Runs a member of a cluster, or a single durable server. Any Redis client can connect to it.")]
 #[command(max_term_width = 120, disable_help_subcommand = true, disable_help_flag = true, disable_version_flag = true)]
 #[command(arg = Arg::new("version").long("version").action(ArgAction::Version).help("Print the version and the data formats"))]
@@ -239,13 +240,13 @@ fn list(argument: Arg) -> Arg {
     argument.hide(false)
 }
 
-fn version() -> String {
+static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!(
         "{}\nlog version {LATEST_VERSION} (reads {FIRST_VERSION} to {LATEST_VERSION})\n\
          disk format {LATEST_FORMAT} (reads {FIRST_FORMAT} to {LATEST_FORMAT})",
         env!("CARGO_PKG_VERSION")
     )
-}
+});
 
 /// The repository's script `./run` passes its own name in `LEASEKV_COMMAND`.
 fn cluster_usage() -> String {
