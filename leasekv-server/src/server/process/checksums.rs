@@ -12,6 +12,8 @@
 
 use crc32c::crc32c;
 
+use crate::buffer;
+
 /// The size of a checksum.
 pub(super) const BYTES: usize = 4;
 /// The error for a frame that was corrupted in transit.
@@ -23,7 +25,8 @@ pub(super) fn of(bytes: &[u8]) -> [u8; BYTES] {
 
 /// Appends the checksum of the bytes from `start` on.
 pub(super) fn append(start: usize, to: &mut Vec<u8>) {
-    to.extend(of(&to[start..]));
+    let checksum = of(&to[start..]);
+    buffer::append(to, &checksum[..]);
 }
 
 /// Verifies and removes the checksum at the end of `bytes`.

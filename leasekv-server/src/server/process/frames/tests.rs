@@ -277,3 +277,10 @@ fn garbage_is_an_error() {
         let _ = (read_hello(&garbage), read_response(&garbage));
     }
 }
+
+#[test]
+fn the_checksum_does_not_double_the_memory_of_a_long_frame() {
+    let mut frame = Vec::new();
+    write_checked(FORWARDED_FLAG, &mut frame, |to| to.extend_from_slice(&vec![0; 8 << 20]));
+    assert!(frame.capacity() < 10 << 20, "{}", frame.capacity());
+}
