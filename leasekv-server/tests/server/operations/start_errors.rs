@@ -111,6 +111,18 @@ fn no_option_shows_the_password_in_a_misplaced_url() {
 }
 
 #[test]
+fn a_path_that_only_resembles_a_url_is_accepted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join("12:00@host"), "").expect("a file");
+    for path in ["12:00@host", "./13:00@host", "/none/a://b", "app@host:1", "a//b", "12:00"] {
+        let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+        let output = program.args(["--check-backup", path]).current_dir(&directory).output().expect("it runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains(path) && !said.contains("URL"), "{path}: {said}");
+    }
+}
+
+#[test]
 fn the_slow_log_shows_no_password_of_a_quoted_login() {
     let cluster = Cluster::with_data(1, &[]);
     let mut client = cluster.client(0);

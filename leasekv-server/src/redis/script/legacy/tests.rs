@@ -260,6 +260,8 @@ fn unpacking_has_limits() {
         (r"cmsgpack.unpack(('\160'):rep(7899) .. ('\129\160'):rep(1001))", "out of Lua stack"),
         (r"cmsgpack.unpack('\221\255\255\255\255')", "Missing bytes"),
         ("struct.unpack(('c'):rep(9000), ('x'):rep(9000))", "too many"),
+        // A table holds more strings than `mlua` has handles.
+        (r"unpack(cmsgpack.unpack('\220\39\16' .. ('\160'):rep(10000)), 9999)", ":2"),
     ] {
         let found = eval(&format!("return select('#', {call})"));
         assert!(found.contains(reply), "{call}: {found}");
