@@ -309,6 +309,7 @@ impl Connections {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
         self.buffer_usage.expected -= connection.measured_usage.expected;
+        debug_assert!(self.buffer_usage.expected <= self.buffer_usage.replies, "the estimate is part of the replies");
         self.slots.release(connection.id);
         self.monitors.remove(connection.id, Self::index_of(connection.id));
         self.free.push(Self::index_of(connection.id));

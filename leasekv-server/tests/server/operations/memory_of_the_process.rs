@@ -258,6 +258,21 @@ fn a_client_that_does_not_read_its_replies_waits_while_others_are_served() {
 }
 
 #[test]
+fn a_client_that_leaves_before_its_replies_frees_their_memory() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let mut leaving = cluster.standalone_client(leader);
+    leaving.submit_line("SETRANGE long 999999 x");
+    (1..3).for_each(|step| cluster.freeze((leader + step) % 3));
+    // The unread `PONG` makes the kernel reset the connection.
+    leaving.send(b"PING\r\nSET a 1\r\nGET long\r\n").expect("it is read");
+    let is_held = || info_number(&mut cluster.client(leader), "mem_clients_normal") > 900_000;
+    wait_until("a reply is expected", || is_held().then_some(()));
+    drop(leaving);
+    wait_until("it is no longer expected", || (!is_held()).then_some(()));
+}
+
+#[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn many_clients_with_pipelines_of_reads_share_the_memory_that_is_left() {
     let cluster = limited(3);
