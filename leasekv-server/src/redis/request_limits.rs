@@ -227,6 +227,11 @@ impl Limits {
         usize::try_from(room).unwrap_or(0).saturating_sub(promised_bytes).min(bytes).max(ALWAYS_ALLOWED_BYTES)
     }
 
+    /// The reply to a request of `bytes`, if the process has no room for another copy of it.
+    pub(crate) fn refusal_to_copy(&self, bytes: usize) -> Option<Error> {
+        (!self.has_room_for(bytes)).then(|| self.error(Limit::ProcessMemory))
+    }
+
     /// The reply to a request that has reached `limit`.
     pub(super) fn error(&self, limit: Limit) -> Error {
         let reason = match limit {

@@ -62,6 +62,8 @@ const MAX_EXPENSIVE_READS: Budget = Budget { usual: 32, least: 2 };
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
 /// its pipeline first.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A shorter write is forwarded without a check of the memory. The process's reserve covers it.
+const LONG_WRITE_BYTES: usize = 1 << 20;
 
 /// A parsed request.
 #[derive(Debug)]
@@ -226,7 +228,23 @@ pub(super) fn decide<'a>(
     if spec.kind == Kind::Connection && client.waiting() > 0 && follows_earlier_requests(spec, client) {
         return Decision::Hold(Hold::EarlierReplies);
     }
+    // The leader checks only its own memory, and this member copies a write several times to forward it.
+    if let Some(error) = long_write_bytes(client, spec, request.args).and_then(|bytes| server.refusal_to_copy(bytes)) {
+        return match client.waiting() {
+            0 => Decision::Refuse(Refusal::Invalid(error)),
+            _ => Decision::Hold(Hold::EarlierReplies),
+        };
+    }
     Decision::Run(spec)
+}
+
+/// The length of a long request at the standalone port that may add data. `ONCE` does not count, because a retry must get
+/// the reply of the first attempt.
+fn long_write_bytes(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<usize> {
+    let transaction = client.transaction.as_ref().filter(|_| spec.op == Op::Exec);
+    let bytes = transaction.map_or_else(|| args.iter().map(|arg| arg.len()).sum(), |it| it.bytes());
+    let may_add = || transaction.is_some() || spec.kind == Kind::Write && (spec.may_add(args) || spec.has_script(args));
+    (bytes >= LONG_WRITE_BYTES && client.is_standalone && spec.op != Op::Once && may_add()).then_some(bytes)
 }
 
 /// Estimates the length of the reply to a request; `None` if it is short.

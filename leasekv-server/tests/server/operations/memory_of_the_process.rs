@@ -166,6 +166,7 @@ fn a_short_pipeline_of_long_values_gets_oom_and_the_members_restart() {
 
 /// Only the leader can refuse a write, and its process may have more room than a follower's.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_follower_stores_long_values_in_the_memory_of_deleted_short_ones() {
     let mut cluster = Cluster::with_data(3, &[&[STANDALONE], LONG_REQUESTS].concat());
     let follower = (cluster.leader() + 1) % 3;
@@ -181,8 +182,16 @@ fn a_follower_stores_long_values_in_the_memory_of_deleted_short_ones() {
             let replies = pipeline(&mut client, &format!("SETRANGE k{part}-# {} x", length - 1), count);
             assert!(replies.iter().all(|reply| reply.integer() == length as i64));
         }
-        assert_eq!(client.submit(&["FLUSHALL", "SYNC"]).text(), "OK");
+        if length == 8_000 {
+            assert_eq!(client.submit(&["FLUSHALL", "SYNC"]).text(), "OK");
+        }
     }
+    // Its address space is now full, so it cannot forward long requests.
+    let line = format!("SET long# {}", "x".repeat(4 * MIB));
+    pipeline(&mut client, &line, 5).iter().for_each(|reply| reply.assert_contains("OOM the request needs more memory"));
+    transaction(&mut client, &line, 1).assert_contains("OOM the request needs more memory");
+    assert_eq!(cluster.leader_client().submit(&["SET", "long", &"x".repeat(4 * MIB)]).text(), "OK");
+    assert_eq!(client.submit(&["STRLEN", "long"]).integer(), 4 << 20);
     assert_healthy(&cluster);
 }
 

@@ -21,6 +21,7 @@ struct Server {
     is_cut_off: bool,
     is_catching_up: bool,
     is_crowded: bool,
+    lacks_memory: bool,
     reply_bytes: usize,
     /// `None` lets each request run.
     verdict: Option<fn() -> Verdict>,
@@ -57,6 +58,10 @@ impl Facts for Server {
 
     fn client_count(&self) -> usize {
         10
+    }
+
+    fn refusal_to_copy(&self, _: usize) -> Option<Error> {
+        self.lacks_memory.then_some(Error::constant("OOM"))
     }
 
     fn reply_bytes(&self, _: &Spec, _: &[&[u8]]) -> usize {
@@ -116,6 +121,25 @@ fn a_healthy_server_runs_valid_requests() {
     for line in ["get", "nonsense"] {
         assert_eq!(outcome(&client, line, &server), "Invalid ERR", "{line}");
     }
+}
+
+#[test]
+fn without_memory_a_write_of_a_mebibyte_waits_for_earlier_replies_and_is_then_refused() {
+    let (server, filler) = (Server { lacks_memory: true, ..Server::default() }, "x".repeat((1 << 20) - 4));
+    let outcome = |client: &Client, start| outcome(client, &format!("{start}{filler}"), &server);
+    let mut standalone = client(|it| it.is_standalone = true);
+    for (start, expected) in [
+        ("set  ", "Run"),
+        ("set a ", "Invalid OOM"),
+        ("eval return 0 ", "Invalid OOM"),
+        ("del a ", "Run"),
+        ("once token set a ", "Run"),
+    ] {
+        assert_eq!(outcome(&standalone, start), expected, "{start}");
+    }
+    assert_eq!(outcome(&client(|_| {}), "set a "), "Run");
+    add_reads(&mut standalone, 1);
+    assert_eq!(outcome(&standalone, "set a "), "EarlierReplies");
 }
 
 #[test]
