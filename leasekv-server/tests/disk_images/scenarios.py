@@ -691,7 +691,7 @@ def upgrade_while_low(run: Run) -> None:
 
 
 def downgrade_while_low(run: Run) -> None:
-    cluster, load = run.start_with_keys(1, DISK, KEYS)
+    cluster, load = run.start_with_keys(1, DISK, KEYS, "--hold-version")
     [server], [disk] = cluster.servers, cluster.disks
     disk.add_file(DISK - 2 * KEYS - RESERVE // 2)
     cluster.wait_for("the disk to be low", partial(cluster.is_low, server))
