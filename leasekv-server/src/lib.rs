@@ -18,6 +18,7 @@
 //! | `rope` | a sequence that is cheap to copy | no |
 //! | [`redis`] | Redis requests, replies and the keyspace | no |
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
+//! | `redaction` | keeps passwords out of the errors that quote an argument | yes |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
 //! | `tools` | the operator's tools: `--dump`, `status`, `member` and `import` | yes |
 //! | `launcher` | `./run cluster`: starts several servers on this machine and shows their status | yes |
@@ -36,6 +37,7 @@ pub mod member;
 pub mod program;
 #[doc(hidden)]
 pub mod redis;
+mod redaction;
 mod rope;
 pub mod server;
 #[cfg(test)]
