@@ -8,6 +8,8 @@ x-member: &member
   environment:
     LEASEKV_PASSWORD: ${LEASEKV_PASSWORD:?set the password of members and operators in .env}
     LEASEKV_STANDALONE_PASSWORD: ${LEASEKV_STANDALONE_PASSWORD:?set the password of applications in .env}
+  # Without a limit, each member would count on the whole machine.
+  mem_limit: ${LEASEKV_MEMORY_LIMIT:?set the memory limit of each member in .env, such as 1g}
   restart: unless-stopped
   healthcheck:
     # The image has no HTTP client.
