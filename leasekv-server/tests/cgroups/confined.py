@@ -140,6 +140,15 @@ class Confined(Cluster):
         """Returns a field of the leader's `INFO memory`."""
         return int(str(self.call("INFO", "memory")).split(f"\n{name}:")[1].split()[0])
 
+    def revive(self) -> None:
+        with self.lock:
+            super().revive()
+
+    def grow_log(self, mebibytes: int) -> None:
+        """This works in a full store too."""
+        for _ in range(mebibytes):
+            self.call("PUBLISH", "nobody", "p" * MIB)
+
     def wait_for_write(self) -> Server:
         """Deletes a key, because a full store refuses `SET`."""
         self.wait_for("a deletion", lambda: self.call("DEL", "probe") in (0, 1))

@@ -145,6 +145,9 @@ class Crowd:
         """Returns whether all `clients` are done or closed in time."""
         return self.work(seconds, lambda: all(it.is_done or it.is_closed for it in clients))
 
+    def await_bytes(self, clients: Sequence[Client], size: int) -> None:
+        self.work(self.cluster.patience, lambda: all(it.is_closed or it.received_bytes >= size for it in clients))
+
     def finish(self, clients: Sequence[Client], what: str) -> None:
         if not self.work_for(clients, self.cluster.patience):
             waiting = sum(not (it.is_done or it.is_closed) for it in clients)

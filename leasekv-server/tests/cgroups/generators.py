@@ -253,8 +253,8 @@ def log_uniform(random: Random, low: float, high: float) -> int:
 
 
 def amount(random: Random, high: float) -> int:
-    """Draws a number from 1 to `high`. Memory runs out at the upper end, so half of the numbers are near it."""
-    return max(1, log_uniform(random, high / 4 if random.random() < 0.5 else 1, high))
+    """Draws a number from 1 to `high`. Memory runs out at the upper end, so most numbers are near it."""
+    return max(1, log_uniform(random, high / 3 if random.random() < 0.6 else 1, high))
 
 
 def bulk(word: str) -> bytes:

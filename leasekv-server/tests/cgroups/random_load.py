@@ -17,7 +17,7 @@ from servers import Server
 from shapes import KINDS, LONG_STRINGS, Filling, Key, Shape
 from trial import LIMIT, Trial
 
-STEPS = 8
+STEPS = 10
 # The time that a step's clients get before the next step begins. They may go on for a few more steps.
 STEP_SECONDS = 1.5
 # Short elements take long to add, so long strings make up the rest of the share.
@@ -70,8 +70,8 @@ def random_shape(random: Random) -> Shape:
 class RandomLoad:
     def __init__(self, trial: Trial) -> None:
         self.trial, self.random, self.note = trial, Random(trial.seed), trial.note
-        self.is_advised = self.random.random() < 0.3
-        limit = self.random.choice([LIMIT, LIMIT, LIMIT, LIMIT + 128 * MIB])
+        self.is_advised = self.random.random() < 0.25
+        limit = self.random.choice([LIMIT] * 5 + [LIMIT + 128 * MIB])
         self.note(f"limits of {limit // MIB} MiB, with {'the advised' if self.is_advised else 'no'} --max-memory")
         self.cluster, self.crowd = trial.start([limit] * 3, is_advised=self.is_advised)
         # An exit is no failure if service returns.
@@ -86,8 +86,12 @@ class RandomLoad:
         if self.is_advised:
             self.fill(self.random.uniform(0.3, 0.75))
             self.be_moderate()
-        self.fill(self.random.choice([self.random.uniform(0, 1), self.random.uniform(0.8, 1), 1.1]))
-        steps: list[Callable[[], None]] = [self.commands] * 6 + [self.blocked_readers, self.subscribers]
+        self.fill(self.random.choice([self.random.uniform(0, 1), self.random.uniform(0.8, 1), 0.97, 1.1]))
+        steps: list[Callable[[], None]] = [self.commands] * 6 + [
+            self.blocked_readers,
+            self.subscribers,
+            self.large_writes,
+        ]
         steps += [self.stalled_readers, self.half_sent_requests, self.workers, self.rewrite]
         steps += [self.backup, self.restart, self.absence, self.pause]
         for _ in range(STEPS):
@@ -178,6 +182,9 @@ class RandomLoad:
         weights = [1 if all(it.split() == name.split() for it in PATTERNS[name]) else 4 for name in self.names]
         for name in self.random.choices(self.names, weights, k=3):
             self.crowd.work_for(self.start_command(name), STEP_SECONDS / 2)
+
+    def large_writes(self) -> None:
+        self.crowd.work_for(self.start_command(self.random.choice(["SET", "MSET", "RPUSH", "XADD"])), STEP_SECONDS)
 
     def stalled_readers(self) -> None:
         names = ["GET", "MGET", "LRANGE", "HGETALL", "SMEMBERS", "XRANGE", "EVAL_RO", "ECHO", "COMMAND", "MONITOR"]
@@ -271,14 +278,17 @@ class RandomLoad:
         self.cluster.await_leader()
 
     def absence(self) -> None:
-        """The member needs a snapshot afterwards, unless the store is nearly empty or refuses the writes."""
+        """The member needs a snapshot afterwards."""
         server = self.server()
         self.cluster.wait_until_healthy()
-        self.note(f"{server} is down")
-        self.cluster.stop(server)
-        for filling in self.fillings:
-            filling.rewrite(self.crowd, 0.4)
-        self.cluster.start(server)
+        is_paused = self.random.random() < 0.5
+        self.note(f"{server} is {'paused' if is_paused else 'down'} while the log grows")
+        if is_paused:
+            server.pause()
+        else:
+            self.cluster.stop(server)
+        self.cluster.grow_log(40)
+        self.cluster.revive()
 
     def pause(self) -> None:
         server = self.server()

@@ -6,6 +6,7 @@ import math
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -22,6 +23,7 @@ from shapes import LONG_STRINGS, Filling, Shape, fill
 from trial import LIMIT, Trial
 
 SCENARIOS: dict[str, Callable[[Trial], None]] = {}
+STRINGS = Shape("string", 1100)
 SIZE = re.compile(r"(\d+(?:\.\d+)?) ?(MiB|GiB|mb|gb)\b")
 
 
@@ -51,17 +53,34 @@ def fill_until_refused(crowd: Crowd, shape: Shape = LONG_STRINGS, at_most: int =
     return filling
 
 
-def leave_behind(trial: Trial, filling: Filling, share: float = 1) -> Server:
-    """Returns a stopped follower that needs a snapshot."""
-    follower = trial.cluster.followers()[0]
+def leave_behind(trial: Trial, follower: Server, *, is_paused: bool = False) -> None:
+    """Stops or pauses a follower until it needs a snapshot."""
     trial.cluster.wait_until_healthy()
-    trial.note(f"{follower} is down while the keys are rewritten")
-    trial.cluster.stop(follower)
-    filling.rewrite(trial.crowd, share)
-    # Refused overwrites add nothing to the log.
-    for _ in range(48):
-        trial.cluster.call("PUBLISH", "nobody", "p" * MIB)
-    return follower
+    trial.note(f"{follower} is {'paused' if is_paused else 'down'}")
+    if is_paused:
+        follower.pause()
+    else:
+        trial.cluster.stop(follower)
+    trial.cluster.grow_log(48)
+
+
+def await_own_snapshot(cluster: Confined, server: Server) -> None:
+    """After a start, a member has only the keys of its snapshot, until a leader tells it what is committed."""
+    index = int(cluster.wait_for("a reply", lambda: cluster.info(cluster.await_leader()))["commit_index"])
+
+    def has_snapshot() -> bool:
+        cluster.grow_log(8)
+        names = (it.name for it in (cluster.directory / server.id).iterdir())
+        return any(int(found[1]) >= index for it in names if (found := re.fullmatch(r"snapshot-(\d+)", it)))
+
+    cluster.wait_for(f"a snapshot of {server}", has_snapshot)
+
+
+def catch_up(cluster: Confined, follower: Server) -> None:
+    cluster.revive()
+    cluster.await_service()
+    require("has replaced the log" in log_of(follower), "the follower has needed no snapshot")
+    cluster.command("verify")
 
 
 def make_leader(cluster: Confined, server: Server) -> None:
@@ -92,11 +111,20 @@ def every_generator(trial: Trial) -> None:
 @scenario
 def follower_returns_to_full_store(trial: Trial) -> None:
     cluster, crowd = trial.start()
-    follower = leave_behind(trial, fill(crowd, LONG_STRINGS, 0.95))
-    cluster.start(follower)
-    cluster.await_service()
-    require("has replaced the log" in log_of(follower), "the follower has needed no snapshot")
-    cluster.command("verify")
+    filling, follower = fill(crowd, STRINGS, 0.95), cluster.followers()[0]
+    await_own_snapshot(cluster, follower)
+    leave_behind(trial, follower)
+    filling.rewrite(crowd, 0.2)
+    catch_up(cluster, follower)
+
+
+@scenario
+def follower_resumes_in_full_store(trial: Trial) -> None:
+    cluster, crowd = trial.start()
+    fill(crowd, STRINGS, 0.95)
+    follower = cluster.followers()[0]
+    leave_behind(trial, follower, is_paused=True)
+    catch_up(cluster, follower)
 
 
 @scenario
@@ -190,10 +218,11 @@ def many_subscriptions(trial: Trial) -> None:
 @scenario
 def long_reply_about_the_server(trial: Trial) -> None:
     cluster, crowd = trial.start(is_advised=True)
-    for name in ("get", "xinfo"):
+    for name in ("get", "zadd", "client"):
         for words in (["COMMAND", "INFO"], ["COMMAND", "DOCS"], ["LATENCY", "HISTOGRAM"]):
             trial.note(f"{' '.join(words)} with 400,000 times {name}")
-            crowd.run(cluster.servers[0], pipeline([*words, *[name] * 400_000]))
+            client = crowd.run(cluster.servers[0], pipeline([*words, *[name] * 400_000]))
+            trial.note(f"it has got {client.received_bytes} B{''.join(f', {it}' for it in client.errors)}")
 
 
 @scenario
@@ -258,23 +287,27 @@ def one_follower_is_too_small(trial: Trial) -> None:
 @scenario
 def follower_returns_to_tiny_streams(trial: Trial) -> None:
     cluster, crowd = trial.start(is_advised=True)
-    follower = leave_behind(trial, fill(crowd, Shape("stream", 8), 0.7), 0.1)
-    cluster.start(follower)
-    cluster.await_service()
-    require("has replaced the log" in log_of(follower), "the follower has needed no snapshot")
+    fill(crowd, Shape("stream", 8), 0.7)
+    follower = cluster.followers()[0]
+    await_own_snapshot(cluster, follower)
+    leave_behind(trial, follower)
+    catch_up(cluster, follower)
 
 
 @scenario
 def slow_follower_receives_a_snapshot(trial: Trial) -> None:
     cluster, crowd = trial.start()
-    filling = fill(crowd, LONG_STRINGS, 0.9)
-    follower = leave_behind(trial, filling, 0)
+    filling, follower = fill(crowd, STRINGS, 0.9), cluster.followers()[0]
+    leave_behind(trial, follower)
     cluster.network.narrow(follower.host, MIB)
     cluster.start(follower)
     cluster.wait_for("the transfer to begin", lambda: "receiving a snapshot" in log_of(follower))
     trial.note("all keys are overwritten twice")
-    refused = filling.rewrite(crowd) + filling.rewrite(crowd)
-    require(not refused, f"{refused} of {2 * filling.batches} batches of overwrites got OOM")
+    for number in [*range(filling.batches)] * 2:
+        start = time.monotonic()
+        require(filling.send(crowd, number), "an overwrite got OOM")
+        # A member that lacks memory aborts all transfers after 20 s. The leader must not wait for that.
+        require(time.monotonic() < start + 15, f"overwrites have waited {time.monotonic() - start:.0f} s")
     status = cluster.status()
     require(names_size_above(status, LIMIT), f"status names no limit that would suffice:\n{status}")
 
@@ -284,10 +317,16 @@ def subscribers_stall(trial: Trial) -> None:
     """Cgroup v2 charges send buffers to the member, but v1 does not. So this measures them."""
     cluster, crowd = trial.start()
     server, peak = cluster.servers[0], 0
-    for _ in range(100):
-        crowd.add(server, pipeline(["SUBSCRIBE", "news"]), reads=False)
-    crowd.work(cluster.patience, lambda: not any(it.unsent for it in crowd.clients))
-    cluster.wait_for("the subscribers", lambda: cluster.info(server, "clients").get("pubsub_clients") == "100")
+    subscribers = [crowd.add(server, pipeline(["SUBSCRIBE", "news"])) for _ in range(100)]
+    crowd.finish(subscribers, "SUBSCRIBE")
+    # The kernel enlarges the buffers of connections that have been fast.
+    for sent in range(1, 5):
+        crowd.run(server, pipeline(["PUBLISH", "news", "p" * MIB]))
+        crowd.await_bytes(subscribers, sent * MIB)
+    require_served(subscribers, "SUBSCRIBE")
+    for subscriber in subscribers:
+        subscriber.reads = False
+        crowd.register(subscriber)
     for _ in range(24):
         crowd.run(server, pipeline(["PUBLISH", "news", "p" * 16 * KIB]) * 16)
         assert server.process

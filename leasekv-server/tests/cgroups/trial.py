@@ -56,8 +56,7 @@ class Trial:
         for command in self.cluster.commands:
             command.kill()
         self.cluster.network.heal()
-        with self.cluster.lock:
-            self.cluster.revive()
+        self.cluster.revive()
         self.cluster.await_service()
 
     def check(self) -> None:
