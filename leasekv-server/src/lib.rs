@@ -35,9 +35,9 @@ mod line_limit;
 pub mod member;
 #[doc(hidden)]
 pub mod program;
+mod redaction;
 #[doc(hidden)]
 pub mod redis;
-mod redaction;
 mod rope;
 pub mod server;
 #[cfg(test)]

@@ -163,6 +163,9 @@ impl Member {
         core.log_time.note_reports(peers);
         core.disk = peers.disk(core.id());
         space.lacks_disk = peers.lacks_disk_space();
+        if core.consensus.is_leader() {
+            space.majority_capacity = peers.majority_capacity();
+        }
         core.consensus.allow_bootstrap(peers.may_bootstrap(now));
         configurator.update_addresses(peers, core);
         freshness.note_links(peers.reaches_majority());

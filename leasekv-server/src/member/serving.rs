@@ -21,8 +21,8 @@ use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    Admission, ConnectionId, Interest, NOBODY, NOBODY_DIRECT, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request,
-    RequestPath, SkipCheck, Submitted, Viewers, may_wait,
+    Admission, ClientRoom, ConnectionId, Interest, NOBODY, NOBODY_DIRECT, Outgoing, Packed, REPLY_BYTES_PER_TURN,
+    Request, RequestPath, SkipCheck, Submitted, Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
@@ -264,11 +264,22 @@ impl Member {
         }
     }
 
-    /// Enables pausing: while too many replies are unsent, a read is postponed, so that replies cannot fill the memory.
-    /// The driver must later [`resume`](Self::resume) that read. `tight_bytes` is the memory for replies, if it is scarce.
-    pub(crate) fn allow_pauses(&mut self, tight_bytes: Option<usize>) {
-        let bytes = self.core.options.max_reply_bytes.min(tight_bytes.unwrap_or(usize::MAX));
-        self.clients.paused.max_turn_bytes = Some((bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
+    /// Sets the memory for clients, and enables pausing: while too many replies are unsent, a read is postponed, so that
+    /// replies cannot fill the memory. The driver must later [`resume`](Self::resume) that read.
+    pub(crate) fn set_client_room(&mut self, room: ClientRoom) {
+        let bytes = (self.core.options.max_reply_bytes / 2).min(room.budget / 4);
+        self.clients.paused.max_turn_bytes = Some(bytes.min(4 * REPLY_BYTES_PER_TURN.get()));
+        self.clients.paused.room = room;
+    }
+
+    /// The memory of the table of keys that clients' caches hold, in bytes.
+    pub(crate) fn tracked_bytes(&self) -> usize {
+        self.clients.tracking.table_bytes()
+    }
+
+    /// Whether there is room for the reply to a connection's paused request, if that is a woken one.
+    pub(crate) fn has_room_for_paused(&self, connection: ConnectionId) -> bool {
+        self.clients.paused.has_room_for(connection, self.clients.replies.bytes())
     }
 
     /// Whether a request of the connection has yet to run.
@@ -297,7 +308,9 @@ impl Member {
         self.update_leadership();
         for (request, args) in self.clients.paused.take(connection) {
             let args = unpack_own(&args);
-            self.dispatch(Submitted { arrived_at: now, ..request }, &args, true);
+            if self.clients.may_wake(&request, &args, self.core.keyspace()) {
+                self.dispatch(Submitted { arrived_at: now, ..request }, &args, true);
+            }
         }
     }
 

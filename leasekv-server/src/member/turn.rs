@@ -27,6 +27,7 @@ use super::options::{APPLIED_BYTES_PER_TURN, WORK_PER_TURN};
 use super::proposing::{Agenda, Sources, Step, has_queued};
 use super::state::Member;
 use crate::redis::RequestLimits;
+use crate::redis::packed::unpack_own;
 use leasekv::consensus::Time;
 
 /// For how many turns after a request has reached the time limit the scripts of closed connections are dropped. The
@@ -104,7 +105,8 @@ impl Member {
     /// Continues the requests that were waiting for data, a round of heartbeats, the leader or an entry. Timeouts are
     /// handled afterwards, so that only requests which still have to wait can time out.
     fn resume_requests(&mut self) {
-        let ready = self.clients.take_ready(&self.core, self.defers_pops());
+        let mut ready = self.clients.take_ready(&self.core, self.defers_pops());
+        ready.retain(|(request, args)| self.clients.may_wake(request, &unpack_own(args), self.core.keyspace()));
         self.wake(ready);
         self.resume_confirmed();
         // A client that times out and retries an endless script leaves a copy on each connection. Each copy would block
@@ -158,7 +160,6 @@ impl Member {
         let Member { core, clients, requests, forwarding, freshness, .. } = self;
         freshness.update(&core.consensus, core.is_behind());
         forwarding.end_turn(core, clients, requests, freshness);
-        clients.tracking.fit_into(core.keyspace().process_limits());
         clients.end_turn();
         self.turns_dropping_scripts = match core.keyspace_mut().take_has_reached_time_limit() {
             true => TURNS_DROPPING_SCRIPTS,

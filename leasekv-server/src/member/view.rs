@@ -143,6 +143,12 @@ impl Member {
         self.space.lacks_disk
     }
 
+    /// Whether this follower applies no entries until a copy of its keys is freed. It should acknowledge none meanwhile,
+    /// or the leader would fill its memory with them.
+    pub(crate) fn follows_without_applying(&self) -> bool {
+        self.is_following() && self.core.store.waiting_since.is_some()
+    }
+
     /// The time spent applying entries since the start.
     pub(crate) fn apply_time(&self) -> Duration {
         self.core.apply_time
@@ -188,7 +194,7 @@ impl Member {
         let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
         self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
             && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() + clients.served.bytes()
-                < options.max_gathered_bytes
+                < options.max_gathered_bytes.min(clients.paused.room.budget / 4)
             && self.reads.has_time()
     }
 

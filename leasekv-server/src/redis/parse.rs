@@ -109,6 +109,16 @@ impl Parser {
         }
     }
 
+    /// The length that the incomplete request is known to have at least; 0 if nothing is known.
+    pub(crate) fn needed_bytes(&self) -> usize {
+        self.needed_bytes
+    }
+
+    /// The memory for the positions of an incomplete request's arguments, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(self.arg_ranges.as_slice())
+    }
+
     /// Whether the request has failed because it exceeds the [`Limits`].
     pub(crate) fn is_too_long(&self) -> bool {
         self.exceeded == Some(Limit::Request)

@@ -1,5 +1,7 @@
 //! The encoding of replies in RESP2 and RESP3.
 
+use std::ops::Range;
+
 use super::errors::Error;
 use super::number::integer;
 use super::request_limits::{Guard, LONG_ALLOCATION_BYTES};
@@ -54,6 +56,8 @@ pub struct Reply<'a> {
     approx_bytes: usize,
     /// The limits of the request; `None` for a command from the log, whose result must not depend on this member.
     pub(super) guard: Option<Guard>,
+    /// The part of `to` that the reply may take: see [`within`](Self::within). It is emptied when the reply exceeds it.
+    allowed: Range<usize>,
     to: &'a mut Vec<u8>,
 }
 
@@ -67,6 +71,7 @@ impl<'a> Reply<'a> {
             is_discarded: false,
             approx_bytes: 0,
             guard: None,
+            allowed: 0..usize::MAX,
             to,
         }
     }
@@ -87,6 +92,18 @@ impl<'a> Reply<'a> {
 
     pub fn protocol(&self) -> Protocol {
         self.protocol
+    }
+
+    /// Calls `write` for a reply whose command cannot fail for its length. If it exceeds `max_bytes`, it is replaced by an
+    /// error. Every long reply has bulk strings, so only those are checked.
+    pub(crate) fn within(&mut self, max_bytes: usize, write: impl FnOnce(&mut Self)) {
+        let start = self.position();
+        self.allowed = start..start.saturating_add(max_bytes);
+        write(self);
+        if std::mem::replace(&mut self.allowed, 0..usize::MAX).is_empty() {
+            self.truncate(start);
+            self.error(&Error::new(format!("OOM the server has no memory for a reply of more than {max_bytes} bytes")));
+        }
     }
 
     pub fn ok(&mut self) {
@@ -145,6 +162,10 @@ impl<'a> Reply<'a> {
 
     /// Writes a bulk string, which may have any bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
+        if self.to.len() + bytes.len() > self.allowed.end {
+            self.allowed.end = self.allowed.start;
+            return self.to.truncate(self.allowed.start);
+        }
         self.approx_bytes += bytes.len() + FRAME_BYTES;
         buffer::reserve(self.to, bytes.len() + 32);
         self.header(b'$', bytes.len());
@@ -404,6 +425,26 @@ mod tests {
         let same = "$4\r\na\r\n\0\r\n:-9223372036854775808\r\n";
         assert_eq!(all(Protocol::Resp2), format!("$-1\r\n*2\r\n{same}*1\r\n$3\r\na:1\r\n-ERR a  b\r\n"));
         assert_eq!(all(Protocol::Resp3), format!("_\r\n%1\r\n{same}~1\r\n=7\r\ntxt:a:1\r\n-ERR a  b\r\n"));
+    }
+
+    #[test]
+    fn a_reply_beyond_its_limit_becomes_one_error_and_spares_its_neighbours() {
+        for (count, expected) in [(2, "*2\r\n$3\r\nabc\r\n:1\r\n$3\r\nabc\r\n:1\r\n"), (9, "-OOM ")] {
+            let mut bytes = Vec::new();
+            let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
+            reply.ok();
+            reply.within(40, |reply| {
+                reply.array(count);
+                for _ in 0..count {
+                    reply.bulk(b"abc");
+                    reply.integer(1);
+                }
+            });
+            reply.bulk(&[b'x'; 50]);
+            let text = String::from_utf8(bytes).expect("ASCII");
+            let middle = text.strip_prefix("+OK\r\n").and_then(|it| it.split_once("$50\r\n")).expect("both").0;
+            assert!(middle.starts_with(expected) && middle.lines().count() == if count == 2 { 7 } else { 1 }, "{text}");
+        }
     }
 
     #[test]

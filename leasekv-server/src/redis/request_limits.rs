@@ -6,13 +6,15 @@
 //! Memory has two limits. The *working memory* is a count of what the request holds, with a limit that follows from
 //! `--max-memory`. But the count misses some things, such as the old values that are kept to undo the request, and the
 //! process may have less memory left. So a request also stops when the measured size of the process
-//! nears its limit.
+//! nears its limit. What a request adds to the keys stays, so growth stops earlier, at a [`Threshold`].
 
 use std::cell::Cell;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::errors::Error;
 
@@ -25,7 +27,11 @@ const MAX_WORKING_BYTES: usize = 2_047 << 20;
 pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
 /// What a request may take even if the process has no room, so that keys can still be read and deleted.
-const ALWAYS_ALLOWED_BYTES: usize = 8 << 20;
+pub(crate) const ALWAYS_ALLOWED_BYTES: usize = 8 << 20;
+/// How the errors begin that a higher memory limit would cure.
+pub(super) const LACK_OF_ROOM: &str = "OOM the request needs more memory than";
+/// A reply of this length is always built, so that `INFO` works when memory is full.
+const MIN_REPLY_BYTES: usize = 16 << 10;
 /// From this size on, an allocation may be unable to reuse the memory of freed short values.
 pub(crate) const LONG_ALLOCATION_BYTES: usize = 64 << 10;
 
@@ -45,6 +51,51 @@ pub(crate) trait ProcessMemory: fmt::Debug + Send + Sync {
 
     /// Returns free memory to the system, so that the next figure does not count it.
     fn release(&self);
+
+    /// The [room](Self::room) at which [`Threshold::Adding`] is reached.
+    fn margin(&self) -> usize {
+        0
+    }
+}
+
+/// How far the memory of a process may be used up, in the order in which a growing process gets there.
+///
+/// Workers make the keys grow too: `XREADGROUP` adds pending entries, and `LMOVE` a key. If they stopped where producers
+/// do, a full queue could never be emptied. So each threshold leaves some room for the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Threshold {
+    /// Requests that add data get `OOM`.
+    Adding,
+    /// So do requests that claim much work at once.
+    Claiming,
+    /// So does every request that makes the keys grow, and the clients that hold the most are closed.
+    Last,
+}
+
+impl Threshold {
+    pub(crate) const ALL: [Threshold; 3] = [Threshold::Adding, Threshold::Claiming, Threshold::Last];
+
+    /// The [room](ProcessMemory::room) at which `process` reaches this threshold.
+    pub(crate) fn floor(self, process: &dyn ProcessMemory) -> isize {
+        process.margin().cast_signed() - (self as usize * threshold_step(process.limit())).cast_signed()
+    }
+}
+
+/// The distance between two thresholds. Neither workers nor unchecked buffers need more because the limit is large.
+pub(crate) fn threshold_step(limit: usize) -> usize {
+    limit.min(1 << 30) / 32
+}
+
+/// The [memory of the keys](super::Keyspace::used_memory) at which a member would reach each [`Threshold`], in MiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyCapacity(pub [u32; 3]);
+
+impl KeyCapacity {
+    pub(crate) const UNLIMITED: KeyCapacity = KeyCapacity([u32::MAX; 3]);
+
+    pub(crate) fn holds(self, threshold: Threshold, bytes: usize) -> bool {
+        bytes >> 20 <= self.0[threshold as usize] as usize
+    }
 }
 
 /// A monotonic clock for measuring how long work takes. The caller provides it, because this module reads no clock.
@@ -153,6 +204,11 @@ impl DiskRoom {
         bytes <= self.for_growth / 2
     }
 
+    /// Like [`is_ample_for`](Self::is_ample_for), for a request that only removes.
+    pub(crate) fn is_ample_for_request(self, args: &[&[u8]]) -> bool {
+        self.is_ample_for(args.iter().map(|arg| arg.len() + 1).sum())
+    }
+
     /// Whether there is room for a request that logs `logged` bytes, and changes the keyspace's size from `before` to
     /// `after`.
     pub fn fits(self, logged: usize, [before, after]: [usize; 2], is_growth: bool) -> bool {
@@ -178,6 +234,8 @@ pub(super) enum Limit {
     ReplyMemory,
     /// The memory that the process has left.
     ProcessMemory,
+    /// The memory that a majority of the voters has left.
+    MajorityMemory,
     /// The length of any reply, [`MAX_REPLY_BYTES`].
     ReplyLength,
     /// The memory of all keys after the request.
@@ -214,22 +272,26 @@ impl Limits {
         self.process.as_ref().is_none_or(|process| is_within(bytes, process.room(bytes, false)))
     }
 
-    /// Whether `bytes` that are held for clients, such as unread replies, must not grow. They may take two thirds of what
-    /// the process has for them, and the rest remains for other clients' requests.
-    pub(crate) fn is_too_much_to_hold(&self, bytes: usize) -> bool {
-        bytes >= ALWAYS_ALLOWED_BYTES && !self.has_room_for(bytes / 2)
+    /// Whether the process can take `bytes` more memory before it reaches `threshold`.
+    pub(crate) fn has_room_before(&self, threshold: Threshold, bytes: usize) -> bool {
+        self.process.as_deref().is_none_or(|process| {
+            let needed = bytes.cast_signed().saturating_add(threshold.floor(process));
+            let wanted = bytes.saturating_add(process.margin());
+            process.room(wanted, false) >= needed || process.room(wanted, true) >= needed
+        })
     }
 
-    /// The memory that clients may share once they hold [too much](Self::is_too_much_to_hold): what the process has left
-    /// after `promised_bytes`, but no more than the `bytes` that they have.
-    pub(crate) fn left_to_share(&self, bytes: usize, promised_bytes: usize) -> usize {
-        let room = self.process.as_ref().map_or(isize::MAX, |it| it.room(bytes.max(LONG_ALLOCATION_BYTES), false));
-        usize::try_from(room).unwrap_or(0).saturating_sub(promised_bytes).min(bytes).max(ALWAYS_ALLOWED_BYTES)
+    /// The most bytes of a reply that is built without a [`Guard`]. Its buffer is copied when it grows.
+    pub(crate) fn max_unguarded_reply_bytes(&self) -> usize {
+        let left =
+            |process: &dyn ProcessMemory| process.room(LONG_ALLOCATION_BYTES, true) - Threshold::Last.floor(process);
+        let left = self.process.as_deref().map_or(usize::MAX, |it| usize::try_from(left(it)).unwrap_or(0));
+        (left / 3).clamp(MIN_REPLY_BYTES, MAX_REPLY_BYTES)
     }
 
-    /// The reply to a request of `bytes`, if the process has no room for another copy of it.
-    pub(crate) fn refusal_to_copy(&self, bytes: usize) -> Option<Error> {
-        (!self.has_room_for(bytes)).then(|| self.error(Limit::ProcessMemory))
+    /// The reply to a request for which the process has no room.
+    pub(crate) fn lack_of_room(&self) -> Error {
+        self.error(Limit::ProcessMemory)
     }
 
     /// The reply to a request that has reached `limit`.
@@ -248,10 +310,12 @@ impl Limits {
                 self.reply_bytes()
             ),
             Limit::ProcessMemory => format!(
-                "OOM the request needs more memory than the server has left of its limit of {} bytes (raise that limit, \
-                 or lower --max-memory)",
+                "{LACK_OF_ROOM} the server has left of its limit of {} bytes (raise that limit, or lower --max-memory)",
                 self.process.as_ref().map_or(0, |process| process.limit())
             ),
+            Limit::MajorityMemory => {
+                format!("{LACK_OF_ROOM} a majority of the members has left (raise their memory limits)")
+            }
             Limit::ReplyLength => {
                 format!("ERR the request has reached the limit for one reply, {MAX_REPLY_BYTES} bytes")
             }
@@ -413,6 +477,16 @@ mod tests {
                 guard.check_room(bytes).is_ok()
             };
             assert_eq!([most_bytes, most_bytes + 1].map(fits), [true, false], "{first_mib}, {later_mib}");
+        }
+    }
+
+    #[test]
+    fn each_threshold_leaves_16_of_512_mib_for_the_next() {
+        for (room_mib, expected) in
+            [(1, [true; 3]), (0, [false, true, true]), (-16, [false, false, true]), (-32, [false; 3])]
+        {
+            let (guard, _) = measured(room_mib);
+            assert_eq!(Threshold::ALL.map(|it| guard.limits().has_room_before(it, MIB)), expected, "{room_mib}");
         }
     }
 

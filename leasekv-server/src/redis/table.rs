@@ -373,6 +373,13 @@ impl Spec {
         spec.properties.may_add
     }
 
+    /// Whether this is `XREADGROUP`, also inside `ONCE`. Its length does not show how many pending entries it adds.
+    #[inline]
+    pub(crate) fn may_claim(&self, args: &[&[u8]]) -> bool {
+        let spec = if self.op == Op::Once { self.inner(split_prefix(args).1).0 } else { self };
+        spec.may_block() && spec.kind == Kind::Write && spec.properties.group == Group::Stream
+    }
+
     /// Whether this command can create a key of any length, although Redis allows it when memory is full.
     pub(super) fn may_name_key(&self, args: &[&[u8]]) -> bool {
         let (spec, _) = self.inner(split_prefix(args).1);

@@ -259,6 +259,16 @@ impl Clients {
             && matches!(self.table.get(read.connection), Client { direct: 0, writes: 0, .. })
     }
 
+    /// Whether a woken request may run now. Otherwise it is [paused](super::paused) until there is room for its reply.
+    pub(crate) fn may_wake(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+        let [reply_bytes, _] = keyspace.stream_read_bytes(request.spec, args);
+        let may_wake = self.paused.may_wake(request.connection, reply_bytes, self.replies.bytes());
+        if !may_wake {
+            self.paused.push(request.clone(), args);
+        }
+        may_wake
+    }
+
     /// The connections whose unanswered requests are all paused.
     pub(crate) fn resumable(&self) -> impl Iterator<Item = ConnectionId> {
         self.paused.connections().filter(|connection| self.table.get(*connection).forwarded == 0)
@@ -301,7 +311,9 @@ impl Clients {
     fn add_reply(&mut self, request: &Submitted, run: impl FnOnce(&mut Reply<'_>)) {
         if !self.replies.is_flooded(request.connection) {
             let before = self.replies.bytes();
-            self.replies.add_within(self.max_reply_bytes, request.connection, request.protocol, run);
+            // One reply may take about as much as the whole budget.
+            let max_bytes = self.max_reply_bytes.min(self.paused.room.budget.saturating_mul(3) / 2 + (16 << 20));
+            self.replies.add_within(max_bytes, request.connection, request.protocol, run);
             self.paused.note_reply(request.connection, before, self.replies.bytes());
         } else if request.is_write() {
             run(&mut Reply::new(request.protocol, &mut Vec::new()));
@@ -351,6 +363,9 @@ impl Clients {
         keyspace.forget_changed_keys();
         for (request, args) in self.blocked.take_readers(&keys, keyspace) {
             let (args, _) = unpack(&args).expect("this process packed the request");
+            if !self.may_wake(&request, &args, keyspace) {
+                continue;
+            }
             let active_client = self.tracking.interrupt(request.connection, keyspace, &mut self.replies);
             self.run(&request, &args, &*keyspace, |keyspace, reply| {
                 request.read(&args, keyspace, keyspace.time_ms(), reply);
@@ -457,8 +472,10 @@ impl Clients {
 
     /// Call this at the end of each iteration of the event loop.
     pub(crate) fn end_turn(&mut self) {
+        self.tracking.fit_into(self.paused.room.for_tracking);
         self.tracking.end_turn(&mut self.replies);
-        self.paused.end_turn();
+        self.paused
+            .end_turn(|connection| !matches!(self.table.get(connection), Client { direct: 0, forwarded: 0, .. }));
     }
 
     /// Removes and returns the blocked requests for which data has arrived. Pops on the forwarded path are

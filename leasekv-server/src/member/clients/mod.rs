@@ -44,7 +44,7 @@ pub(super) use blocked::{Admission, Blocked, SkipCheck};
 pub use claims::Claim;
 pub(super) use connections::{Clients, RequestPath};
 pub(super) use direct::Requests;
-pub(crate) use paused::REPLY_BYTES_PER_TURN;
+pub(crate) use paused::{ClientRoom, REPLY_BYTES_PER_TURN};
 pub(super) use proposal::{Load, Proposal, TriedReplies};
 pub use replies::Outgoing;
 pub(crate) use replies::SHORT_REPLY_BYTES;

@@ -31,6 +31,8 @@ pub(crate) struct Load {
     /// An upper bound on the memory that the writes add to the keyspace, as in [`Proposal::growth`].
     pub growth: usize,
     pub is_expensive: bool,
+    /// Whether a write [may claim](Spec::may_claim) stream entries, which `growth` does not include.
+    pub may_claim: bool,
 }
 
 impl Load {
@@ -46,6 +48,7 @@ impl Load {
             bytes,
             growth: bytes + word_count(spec, args) * ARGUMENT_OVERHEAD_BYTES,
             is_expensive: spec.needs_trial(args),
+            may_claim: spec.may_claim(args),
         }
     }
 }
@@ -54,8 +57,8 @@ impl std::ops::Add for Load {
     type Output = Load;
 
     fn add(self, other: Load) -> Load {
-        let is_expensive = self.is_expensive || other.is_expensive;
-        Load { bytes: self.bytes + other.bytes, growth: self.growth + other.growth, is_expensive }
+        let (is_expensive, may_claim) = (self.is_expensive || other.is_expensive, self.may_claim || other.may_claim);
+        Load { bytes: self.bytes + other.bytes, growth: self.growth + other.growth, is_expensive, may_claim }
     }
 }
 
@@ -78,6 +81,8 @@ pub(crate) struct Proposal {
     pub growth: usize,
     /// Whether any of the requests is [expensive, or a flush](crate::redis::Spec::needs_trial).
     pub is_expensive: bool,
+    /// See [`Load::may_claim`].
+    may_claim: bool,
     /// The replies, if the requests have run in a trial. They are sent once the trial's writes are committed and
     /// applied.
     pub tried: Option<TriedReplies>,
@@ -106,7 +111,7 @@ impl Proposal {
     }
 
     pub(crate) fn load(&self) -> Load {
-        Load { bytes: self.bytes(), growth: self.growth, is_expensive: self.is_expensive }
+        Load { bytes: self.bytes(), growth: self.growth, is_expensive: self.is_expensive, may_claim: self.may_claim }
     }
 
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]]) {
@@ -120,6 +125,7 @@ impl Proposal {
             false => pack(args, &mut self.reads),
         }
         self.is_expensive |= request.spec.needs_trial(args);
+        self.may_claim |= request.is_write() && request.spec.may_claim(args);
         self.requests.push(request);
     }
 

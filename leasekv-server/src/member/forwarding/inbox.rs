@@ -285,6 +285,42 @@ impl Inbox {
         parcels.take(count).map(|parcel| &parcel.writes[parcel.logged_bytes..])
     }
 
+    /// If the first planned request is a write for which `is_selected` holds, gives it a parcel of its own, and returns `true`.
+    pub(crate) fn split_off_first_if(&mut self, is_selected: impl Fn(&Spec, &[&[u8]]) -> bool) -> bool {
+        let is_slow = self.has_slow_parcels_next();
+        let queue = self.queues.iter_mut().find(|queue| self.slow_origins.contains(&queue.from) == is_slow);
+        let parcels = &mut queue.expect("a parcel is planned").parcels;
+        let parcel = &mut parcels[0];
+        if parcel.items[0] == Item::Placeholder || parcel.dropped.contains(&parcel.next.number) {
+            return false;
+        }
+        let unlogged = &parcel.writes[parcel.logged_bytes..];
+        let (args, rest) = unpack(unlogged).expect("the parcel was checked");
+        if !is_selected(spec_of(&args).expect("the parcel was checked"), &args) {
+            return false;
+        }
+        if parcel.items.len() > 1 {
+            let writes = unlogged[..unlogged.len() - rest.len()].to_vec();
+            drop(args);
+            let first = AcceptedParcel {
+                next: parcel.next,
+                items: parcel.items.drain(..1).collect(),
+                writes,
+                logged_bytes: 0,
+                // The load stays with the rest.
+                load: Load::default(),
+                tracked: Vec::new(),
+                requesters: BTreeMap::new(),
+                closed: BTreeMap::new(),
+                dropped: BTreeSet::new(),
+            };
+            parcel.next.number += 1;
+            parcel.logged_bytes += first.writes.len();
+            parcels.push_front(first);
+        }
+        true
+    }
+
     /// Removes and returns the next queue in round-robin order, among the slow origins or among the quick ones.
     fn take_queue(&mut self, is_slow: bool) -> Queue {
         let position = self.queues.iter().position(|queue| self.slow_origins.contains(&queue.from) == is_slow);
@@ -376,7 +412,7 @@ impl Inbox {
                 }
                 tried_in_parcel += 1;
                 if !self.try_request(queue.from, parcel, trial, log) {
-                    // A flush must begin an entry. Counting its origin as slow gets it one: the parcels of slow origins
+                    // A deferred request must begin an entry. Counting its origin as slow gets it one: the parcels of slow origins
                     // never follow direct requests or those of quick origins.
                     return self.put_back(queue, WORK_PER_TURN);
                 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{History, VersionStamp};
 use super::lineage::Lineage;
+use crate::redis::request_limits::KeyCapacity;
 
 /// The first message on a connection, sent by the member that has opened it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +78,8 @@ pub(crate) struct StatusUpdate {
     /// Asks the leader of this term to hand over its leadership.
     pub failover_term: Option<u64>,
     pub(crate) disk: DiskState,
+    /// `None` if the sender does not measure its memory. It then counts as having room.
+    pub(crate) key_capacity: Option<KeyCapacity>,
 }
 
 /// Whether a member's disk can make writes durable.

@@ -12,6 +12,7 @@
 
 use super::handshake::{DiskState, LogEnd, Refusal, Status, TimeReport};
 use super::history::VersionStamp;
+use crate::redis::request_limits::KeyCapacity;
 use leasekv::consensus::Time;
 
 #[derive(Clone, Debug, Default)]
@@ -34,6 +35,8 @@ pub(super) struct Peer {
     pub state: Option<Status>,
     /// The last state that the peer has reported for its disk.
     pub disk: DiskState,
+    /// How large the peer's keys may become, by its last report.
+    pub key_capacity: Option<KeyCapacity>,
     /// The peer's report of the log time, which is the clock by which keys expire, and when the report arrived.
     pub time: Option<(TimeReport, Time)>,
 }

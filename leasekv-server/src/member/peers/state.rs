@@ -21,6 +21,7 @@ use super::metadata::{COUNT, HISTORY, LINEAGE, Metadata, STAMPS, read};
 use super::peer::Peer;
 use super::save_schedule::SaveSchedule;
 use super::split_brain;
+use crate::redis::request_limits::KeyCapacity;
 use leasekv::consensus::{Command, Consensus, Index, Members, Time};
 use leasekv::id::Id;
 
@@ -40,6 +41,8 @@ pub(crate) struct Peers {
     pub(super) status: Status,
     /// Whether this member's disk works, hangs or has lost files. This is reported to the peers too.
     pub(super) disk: DiskState,
+    /// How large this member's keys may become. This is reported to the peers too.
+    pub(crate) key_capacity: Option<KeyCapacity>,
     /// This member's last log index and its current term, which may be later than the term of the last entry.
     pub(super) log: LogEnd,
     /// The membership according to this member's log.
@@ -113,6 +116,7 @@ impl Peers {
             history,
             status: Status::default(),
             disk: DiskState::Works,
+            key_capacity: None,
             log: LogEnd::default(),
             members: members.clone(),
             removed: BTreeSet::new(),

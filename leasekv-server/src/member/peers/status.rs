@@ -14,8 +14,11 @@
 
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::handshake::{DiskState, Status, StatusUpdate, TimeReport};
 use super::state::Peers;
+use crate::redis::request_limits::KeyCapacity;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -32,6 +35,7 @@ impl Peers {
             state: self.status,
             failover_term: self.failover_to_send.take(),
             disk: self.disk,
+            key_capacity: self.key_capacity,
         };
         let has_changed = self.last_sent_status != Some(update);
         self.last_sent_status = Some(update);
@@ -41,7 +45,7 @@ impl Peers {
     /// Handles a status update from another member.
     pub(crate) fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
         let peer = self.peer(from);
-        (peer.state, peer.disk) = (Some(update.state), update.disk);
+        (peer.state, peer.disk, peer.key_capacity) = (Some(update.state), update.disk, update.key_capacity);
         self.note_peer_has_log(update.state.has_log);
         self.failover_received = self.failover_received.max(update.failover_term);
         // Before the first election, a peer has no vote or entry that it could lose, so its stamp is not recorded.
@@ -78,6 +82,22 @@ impl Peers {
         };
         self.members.voters().iter().any(|id| is_low_on_space(*id) == Some(true))
             && !self.members.is_quorum(|id| is_low_on_space(id) == Some(false))
+    }
+
+    /// How large the keys may become, so that the reachable voters that hold them are a majority. This member does not
+    /// limit the result, because it measures itself more precisely. Nor does a lack of reachable voters.
+    pub(crate) fn majority_capacity(&self) -> KeyCapacity {
+        let capacity = |id: Id| match self.peers.get(&id) {
+            Some(peer) => peer.is_reachable().then(|| peer.key_capacity.unwrap_or(KeyCapacity::UNLIMITED)),
+            None => Some(KeyCapacity::UNLIMITED),
+        };
+        let voters =
+            SmallVec::<[_; 8]>::from_iter(self.members.voters().iter().filter_map(|id| Some((*id, capacity(*id)?))));
+        KeyCapacity(std::array::from_fn(|at| {
+            let holds = |id: Id, mib: u32| voters.iter().any(|(voter, it)| *voter == id && it.0[at] >= mib);
+            let sizes = voters.iter().map(|(_, it)| it.0[at]);
+            sizes.filter(|mib| self.members.is_quorum(|id| holds(id, *mib))).max().unwrap_or(u32::MAX)
+        }))
     }
 
     /// Sets the state of this member's disk, which the next status update reports.

@@ -7,6 +7,7 @@ use super::handshake::{DiskState, Handshake, LogEnd, Refusal, Status, TimeReport
 use super::split_brain::{ServingState, Stop};
 use super::{LinkState, Metadata, Peers, Problem};
 use crate::redis::keyspace::clock::FIRST_VERSION;
+use crate::redis::request_limits::KeyCapacity;
 use leasekv::consensus::{Index, Members, Time};
 use leasekv::id::Id;
 
@@ -294,6 +295,32 @@ fn disk_space_is_lacking_if_a_member_is_low_on_it_and_no_majority_has_enough() {
             }
         }
         assert_eq!(one.peers.lacks_disk_space(), is_lacking, "{own}, {others:?}");
+    }
+}
+
+#[test]
+fn the_keys_may_grow_as_far_as_a_majority_of_the_reachable_voters_holds_them() {
+    const ANY: u32 = u32::MAX;
+    // Each peer's capacity in MiB (0 if it reports none, as 0.12.0 does), and whether it is reachable.
+    for (others, expected_mib) in [
+        ([(100, true), (100, true)], 100),
+        ([(100, true), (900, true)], 900),
+        ([(100, true), (900, false)], 100),
+        ([(100, true), (0, true)], ANY),
+        ([(100, false), (100, false)], ANY),
+    ] {
+        let mut one = Member::start(1, &Metadata::new(), 1).with_log();
+        one.peers.key_capacity = Some(KeyCapacity([1; 3]));
+        for (id, (mib, is_reachable)) in [2, 3].into_iter().zip(others) {
+            let mut other = Member::start(id, &Metadata::new(), 1).with_log();
+            other.peers.key_capacity = (mib > 0).then_some(KeyCapacity([mib, mib + 1, mib + 2]));
+            assert!(other.join(&mut one) && one.join(&mut other));
+            if !is_reachable {
+                one.peers.note_link(other.id, LinkState::Unreachable);
+            }
+        }
+        let expected = KeyCapacity([0, 1, 2].map(|more| expected_mib.saturating_add(more)));
+        assert_eq!(one.peers.majority_capacity(), expected, "{others:?}");
     }
 }
 

@@ -12,6 +12,8 @@
 //! begin an entry. In a trial, the leader runs the requests, records their writes, and undoes them. The log then gets
 //! the recorded writes, the *outcome*. A large outcome is split into *parts*, one per entry.
 //!
+//! A [bulk removal](crate::redis::Keyspace::is_bulk_removal) never gets a trial, and has an entry of its own instead.
+//!
 //! A trial must see all earlier writes. So it either waits until the entries in flight are applied, or *redoes* those
 //! entries: it runs their writes before its own requests.
 //!
@@ -39,6 +41,8 @@ use crate::member::forwarding::Inbox;
 use crate::member::log::batch::Record;
 use crate::member::log::{Core, Leadership, Upgrade};
 use crate::member::options::Options;
+use crate::redis::Spec;
+use crate::redis::keyspace::any_write;
 use crate::redis::packed::packed_len;
 use leasekv::consensus::{Index, Time};
 
@@ -90,7 +94,10 @@ impl Agenda {
             Leadership::Doubting(_) => self.must_inform_successor,
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
-        may_append_as_leader && requests.unfinished().is_none() && self.may_stop_batching(core, requests, inbox)
+        may_append_as_leader
+            && requests.unfinished().is_none()
+            && self.may_stop_batching(core, requests, inbox)
+            && (self.must_inform_successor || !must_wait_for_disk(core))
     }
 
     /// Whether the next entry may be created now, instead of gathering more requests. The answer is yes if few entries
@@ -241,7 +248,7 @@ impl Proposer {
         let now = core.now();
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
         let direct_bytes = requests.gathered().front().map_or(0, Proposal::bytes);
-        let (version, (has_direct, parcels, forwarded)) = match agenda.upgrade {
+        let (version, (has_direct, mut parcels, forwarded)) = match agenda.upgrade {
             Upgrade::Due(version) => (Some(version), (false, 0, Load::default())),
             // A leader that hands over logs the time even before its switch.
             _ if !core.has_served_version() => (None, (false, 0, Load::default())),
@@ -252,17 +259,33 @@ impl Proposer {
             proposal.is_empty() && parcels == 0 || core.has_served_version(),
             "no request is logged in an old version"
         );
-        let has_write_to_try = || {
-            let mut all = std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
-            all.any(|writes| {
+        let mut load = proposal.load() + forwarded;
+        let all_writes = || std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
+        for writes in load.may_claim.then(all_writes).into_iter().flatten() {
+            any_write(writes, |spec, args| {
+                load.growth += core.keyspace().claimed_bytes(spec, args);
+                false
+            });
+        }
+        let mut needs_trial = space.needs_trial(load, core, requests)
+            || all_writes().any(|writes| {
                 agenda.may_run_pops && may_serve_pops(writes, &clients.blocked, core.keyspace())
                     || core.keyspace().may_take_too_many(writes)
                     || core.log_time.version().lacks_any_of(writes)
-            })
-        };
-        let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !has_write_to_try() {
+            });
+        if needs_trial {
+            let is_bulk_removal = |spec: &Spec, args: &[&[u8]]| space.is_bulk_removal(spec, args, core.keyspace());
+            let first = proposal.each(&proposal.writes).next();
+            if first.is_some_and(|(request, args)| is_bulk_removal(request.spec, &args)) {
+                requests.put_back(proposal.split_off(1));
+                (needs_trial, parcels, load) = (false, 0, proposal.load());
+            } else if proposal.is_empty() && parcels > 0 && inbox.split_off_first_if(is_bulk_removal) {
+                (needs_trial, parcels, load) = (false, 1, Load::default());
+            }
+        }
+        let mut entries = if !needs_trial {
             let start = mark_requests(&mut proposal);
-            (proposal.logged, proposal.growth) = (start..proposal.writes.len(), proposal.growth + forwarded.growth);
+            (proposal.logged, proposal.growth) = (start..proposal.writes.len(), load.growth);
             if proposal.requests.iter().any(|request| request.is_returnable) {
                 let mut offset = start;
                 for (write, args) in proposal.each(&proposal.writes[start..]).filter(|(it, _)| it.is_write()) {
@@ -325,6 +348,14 @@ fn has_room_after(count: usize, core: &Core, requests: &Requests) -> bool {
             < max_full_in_flight.saturating_sub(1).saturating_mul(entry_bytes)
     };
     count < max_full_in_flight || count / SMALL_PER_FULL < max_full_in_flight && has_bytes_left()
+}
+
+/// Whether the leader's own disk must catch up first. Followers commit without it, so entries pile up in its queue.
+fn must_wait_for_disk(core: &Core) -> bool {
+    let log = core.consensus.log();
+    let unsynced = log.last_index().0.saturating_sub(log.durable_index().0);
+    unsynced > core.options.max_full_in_flight as u64
+        && !core.keyspace().has_room_to_grow(core.options.max_gathered_bytes)
 }
 
 /// Whether requests wait for this leader to propose them.

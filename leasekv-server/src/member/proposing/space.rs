@@ -8,19 +8,22 @@
 use crate::member::clients::{Load, Requests};
 use crate::member::log::Core;
 use crate::redis::op::Op;
+use crate::redis::request_limits::KeyCapacity;
 use crate::redis::{DiskRoom, Error, Keyspace, Spec};
 
 #[derive(Debug)]
 pub(crate) struct Space {
     /// Whether writes must be refused because too many members are low on disk space.
     pub lacks_disk: bool,
+    /// How large the keys may become, so that a majority of the voters holds them.
+    pub majority_capacity: KeyCapacity,
     /// The disk space that requests may use, and the keyspace's size at the time of that measurement.
     measured_room: (DiskRoom, usize),
 }
 
 impl Default for Space {
     fn default() -> Space {
-        Space { lacks_disk: false, measured_room: (DiskRoom::UNLIMITED, 0) }
+        Space { lacks_disk: false, majority_capacity: KeyCapacity::UNLIMITED, measured_room: (DiskRoom::UNLIMITED, 0) }
     }
 }
 
@@ -45,9 +48,15 @@ impl Space {
             self.lacks_disk
                 || !self.disk_room(keyspace).is_ample_for(growth)
                 || !keyspace.has_room_to_grow(growth)
+                || !self.majority_capacity.has_room_to_grow(keyspace, growth)
                 || keyspace.limits().max_memory.is_some_and(|max| keyspace.used_memory() + growth > max)
         };
         load.is_expensive || load.growth > 0 && may_lack_space()
+    }
+
+    /// Whether a trial would defer this write, so that it must be logged without one.
+    pub(crate) fn is_bulk_removal(&self, spec: &Spec, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+        keyspace.is_bulk_removal(spec, args) && self.disk_room(keyspace).is_ample_for_request(args)
     }
 
     /// Returns an error if the request can be refused without a trial, because it may add data and the disks are full.

@@ -48,12 +48,13 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
         && batches().map(|batch| batch.requests.len()).sum::<usize>() <= MAX_REDONE_BYTES.get()
         && batches().all(is_plain)
         && !core.keyspace().is_tight_beside_copy()
+        && !batches().any(|batch| core.keyspace().has_bulk_removal(batch.writes()))
 }
 
 /// Runs the requests of `proposal` in a trial, and then those of the next `parcels` parcels in the inbox. Returns the
 /// entries that contain the outcome.
 ///
-/// The trial stops at an entry's limits for size and time, and before a flush that follows other writes. The remaining
+/// The trial stops at an entry's limits for size and time, and before a request that it defers. The remaining
 /// requests of `proposal` are queued again, ahead of all others. The replies of the requests that have run are stored
 /// in `proposal` until the outcome is applied.
 ///
@@ -93,7 +94,7 @@ pub(super) fn try_proposal(
     let parts = keyspace.trial_after(&earlier, clock, options.entry_bytes, |trial| {
         let (key_bytes, memory) = (trial.keyspace().key_bytes(), trial.keyspace().used_memory());
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
-        trial.defers_flushes = true;
+        (trial.majority_capacity, trial.may_defer) = (space.majority_capacity, true);
         for (request, args) in proposal.each(&proposal.writes) {
             let start = trial.outcome_bytes();
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());

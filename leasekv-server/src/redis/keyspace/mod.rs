@@ -28,7 +28,7 @@ pub(crate) mod observing;
 #[cfg(test)]
 mod packing_tests;
 mod reclaiming;
-mod room;
+pub(crate) mod room;
 #[cfg(test)]
 mod size_tests;
 mod storage;

@@ -10,12 +10,13 @@ use super::limits::BLOCK_BYTES;
 use super::padding_bytes;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::request_limits::{Limits, MAX_REPLY_BYTES};
-use crate::redis::table::Spec;
+use crate::redis::op::Op;
+use crate::redis::request_limits::{ALWAYS_ALLOWED_BYTES, KeyCapacity, Limits, MAX_REPLY_BYTES, Threshold};
+use crate::redis::table::{Spec, look_up};
 
 /// A write is in memory several times until it is applied: as a request, in the log, and on its way to the disk and the
 /// peers.
-pub(super) const COPIES_OF_A_WRITE: usize = 3;
+pub(crate) const COPIES_OF_A_WRITE: usize = 3;
 
 /// The size of the keys from which entries wait for a copy.
 const MIN_AWAITED_BYTES: usize = 32 << 20;
@@ -27,6 +28,13 @@ fn may_take_many(spec: &Spec, args: &[&[u8]]) -> bool {
         "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => args.len() > 2,
         "lmpop" | "blmpop" | "zmpop" | "bzmpop" | "lrem" | "xreadgroup" | "xclaim" | "xautoclaim" => true,
         _ => false,
+    }
+}
+
+impl KeyCapacity {
+    /// Whether members with this capacity have the memory for writes that add up to `bytes` to the keys.
+    pub(crate) fn has_room_to_grow(self, keyspace: &Keyspace, bytes: usize) -> bool {
+        self.holds(Threshold::Adding, keyspace.used_memory().saturating_add(bytes.saturating_mul(COPIES_OF_A_WRITE)))
     }
 }
 
@@ -42,7 +50,33 @@ impl Keyspace {
 
     /// Whether the process has the memory for writes that add up to `bytes` to the keys.
     pub(crate) fn has_room_to_grow(&self, bytes: usize) -> bool {
-        self.has_room_for(bytes.saturating_mul(COPIES_OF_A_WRITE))
+        self.local.limits.has_room_before(Threshold::Adding, bytes.saturating_mul(COPIES_OF_A_WRITE))
+    }
+
+    /// Whether a write removes so many elements that the process lacks the memory to undo it. A trial copies each block of
+    /// elements that changes, so it could only refuse such a write, although running it in place frees memory.
+    pub(crate) fn is_bulk_removal(&self, spec: &Spec, prefixed: &[&[u8]]) -> bool {
+        let (database, args) = split_prefix(prefixed);
+        let spec = if spec.op == Op::Container { look_up(args).unwrap_or(spec) } else { spec };
+        // With a fixed number of arguments, it removes a range.
+        let most_bytes = if spec.arity > 0 { usize::MAX } else { args.len() * BLOCK_BYTES };
+        let lacks_room = || {
+            let items = self.replicated.databases.get(database);
+            let item = spec.keys(args).next().and_then(|key| items.at(&items.locate(key)));
+            let bytes = item.map_or(0, |item| item.size().footprint.min(most_bytes));
+            bytes > ALWAYS_ALLOWED_BYTES / 2 && !self.local.limits.has_room_before(Threshold::Adding, bytes)
+        };
+        spec.properties.only_removes
+            && most_bytes > ALWAYS_ALLOWED_BYTES / 2
+            && spec.check_version(args, self.clock().log_version()).is_ok()
+            && lacks_room()
+    }
+
+    /// Whether the process may lack the memory to undo an entry's `writes`, because one is a
+    /// [bulk removal](Self::is_bulk_removal).
+    pub(crate) fn has_bulk_removal(&self, writes: &[u8]) -> bool {
+        !self.local.limits.has_surely_room_for(2 * self.key_footprint())
+            && any_write(writes, |spec, args| self.is_bulk_removal(spec, args))
     }
 
     /// Whether any of an entry's `writes` may take more elements than the process has the memory for.

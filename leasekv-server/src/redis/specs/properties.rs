@@ -78,6 +78,8 @@ pub(crate) struct Properties {
     pub(crate) accesses_values: bool,
     /// Whether the reply is a number or a null, although the command accesses values.
     pub(crate) returns_number: bool,
+    /// Whether it only removes elements of one collection, and does not return them, as `HDEL` and `XACK` do.
+    pub(crate) only_removes: bool,
     /// The key flag `not_key`.
     pub(crate) has_channels_as_keys: bool,
     /// Whether its keys are its first two arguments. For a blocking command, those are a source and a destination.
@@ -112,6 +114,7 @@ impl Properties {
             accesses_values: has(key_flags, "access"),
             has_channels_as_keys: has(key_flags, "not_key"),
             returns_number: false,
+            only_removes: false,
             has_destination: false,
             key_access: key_access(key_flags),
             categories: category_bits(categories),
@@ -138,6 +141,9 @@ pub(super) const fn derived(spec: Spec) -> Spec {
     let mut properties = Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax);
     properties.has_destination = matches!(spec.keys, (1, 2, 1));
     properties.returns_number = has(RETURNING_NUMBERS, spec.name);
+    properties.only_removes = matches!(spec.keys, (1, 1, 1) | (2, 2, 1))
+        && !properties.accesses_values
+        && (has(spec.key_flags, "RW") && has(spec.key_flags, "delete") || has("xack", spec.name));
     let mut at = 0;
     while at < spec.name.len() {
         properties.is_subcommand |= spec.name.as_bytes()[at] == b'|';

@@ -20,6 +20,7 @@ use std::time::Duration;
 use super::database::split_prefix;
 use super::errors::Error;
 use super::op::Op;
+use super::request_limits::LACK_OF_ROOM;
 use super::request_limits::Stopwatch;
 use super::specs::SPECS;
 use super::table::{Spec, find, look_up};
@@ -123,6 +124,8 @@ pub struct Statistics {
     pub errors: Counter,
     /// The writes that were refused for `--max-memory`, since this count was last taken.
     pub(crate) refused_for_memory: Counter,
+    /// The same for the requests that were refused for the memory limit of this process, or of a majority.
+    pub(crate) refused_for_room: Counter,
     errors_by_code: Mutex<BTreeMap<String, u64>>,
     /// The longest durations since they were last taken, in nanoseconds: of commands that Redis calls fast, and of others.
     longest_ns: [Counter; 2],
@@ -140,6 +143,7 @@ impl Default for Statistics {
             expired_fields: Counter::default(),
             errors: Counter::default(),
             refused_for_memory: Counter::default(),
+            refused_for_room: Counter::default(),
             errors_by_code: Mutex::default(),
             longest_ns: Default::default(),
             slow_log: Mutex::default(),
@@ -235,6 +239,7 @@ impl Statistics {
     pub(crate) fn note_error(&self, text: &[u8]) {
         self.errors.add(1);
         self.refused_for_memory.add(text.starts_with(Error::MEMORY_FULL.text()).into());
+        self.refused_for_room.add(text.starts_with(LACK_OF_ROOM.as_bytes()).into());
         let (mut counts, code) = (self.errors_by_code(), code(text));
         if counts.len() < MAX_ERROR_CODES || counts.contains_key(&code) {
             *counts.entry(code).or_default() += 1;

@@ -11,19 +11,20 @@
 //!   try another member.
 //! - *Backpressure* means that the server pauses a client's requests while that client has too many unsent replies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 use super::closing::close_now;
+use super::intake;
 use super::output::Output;
 use crate::member::ConnectionId;
+use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 use crate::server::session::Shared;
 use crate::server::session::commands::tracking;
 use crate::server::session::connections::{Connection, Connections, Remote};
 use leasekv::consensus::Time;
 
-/// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
-/// disconnected.
+/// When a budget is used up, a client that has neither read nor sent anything for this long may be disconnected.
 const LOW_MEMORY_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request may wait at a member that is cut off, before its connection is closed without a reply. A request
 /// that never entered the Raft log fails with an error sooner than this. So this timeout affects only requests whose
@@ -101,23 +102,42 @@ pub(super) fn disconnect_caches(shared: &mut Shared) {
 /// Disconnects the clients with the largest buffers, until two limits hold: buffered requests must fit into
 /// `--max-buffers`, and unsent replies into the [hard limit](has_too_many_replies).
 pub(super) fn limit_buffers(shared: &mut Shared) {
-    while shared.connections.buffer_usage.requests > shared.settings.max_buffer_bytes
-        && disconnect_largest(shared, |connection| connection.measured_usage.requests)
-    {}
-    while has_too_many_replies(shared) && disconnect_largest(shared, |connection| connection.measured_usage.replies) {}
+    let excess = shared.connections.buffer_usage.requests.saturating_sub(shared.settings.max_buffer_bytes);
+    disconnect_largest(excess, shared, |connection| connection.measured_usage.requests);
+    while has_too_many_replies(shared) {
+        disconnect_largest(1, shared, |connection| connection.measured_usage.replies);
+    }
 }
 
-/// If unsent replies exceed [their budget](Shared::reply_budget), disconnects one client that is not reading its replies at all. Among
-/// several such clients, it chooses the one with the most unsent bytes. Slow readers can stay, because backpressure
-/// keeps their buffers from growing.
-pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
-    if shared.connections.buffer_usage.replies > shared.reply_budget() {
-        let is_stuck = |since: Time| now.since(since) >= LOW_MEMORY_STALL_TIMEOUT;
-        disconnect_largest(shared, |connection| match connection.stuck_since {
-            Some(since) if is_stuck(since) => connection.measured_usage.replies,
-            _ => 0,
-        });
-    }
+/// Disconnects the clients that keep others waiting, because they hold memory and do nothing. Slow ones can stay, because
+/// backpressure keeps their buffers from growing. `polled_at` is the time of the last poll.
+///
+/// - While replies exceed [their budget](Shared::reply_budget), those that read nothing go, the largest first.
+/// - While a client waits for [the budget for requests](intake), all go that have stopped within a long request.
+pub(super) fn disconnect_stalled(polled_at: Time, shared: &mut Shared) {
+    let excess = (shared.connections.buffer_usage.replies + 1).saturating_sub(shared.reply_budget());
+    let is_stuck = |it: &Connection| it.stuck_since.is_some_and(|since| since + LOW_MEMORY_STALL_TIMEOUT <= polled_at);
+    disconnect_largest(excess, shared, |it| if is_stuck(it) { it.measured_usage.replies } else { 0 });
+
+    let is_short = shared.connections.buffer_usage.requests > shared.request_budget()
+        || shared.connections.iter().any(|it| it.intake.is_waiting);
+    disconnect_largest(if is_short { usize::MAX } else { 0 }, shared, |it| {
+        let bytes = it.begun_bytes().max(it.intake.reserved_bytes);
+        let has_stopped = it.client().is_some() && intake::is_silent(it, LOW_MEMORY_STALL_TIMEOUT, polled_at);
+        if has_stopped && bytes > intake::SHORT_BYTES { bytes } else { 0 }
+    });
+}
+
+/// Disconnects the clients that hold the most, until `wanted` bytes are free, or all together hold little. The one request
+/// that may exceed the budget does not count. Returns whether any client was disconnected.
+pub(super) fn free_memory(wanted: usize, shared: &mut Shared) -> bool {
+    let held = |it: &Connection| {
+        let finishing = if it.intake.is_finishing { it.begun_bytes() } else { 0 };
+        (it.measured_usage.bytes() - it.measured_usage.promised).saturating_sub(finishing)
+    };
+    let spare = shared.connections.iter().map(held).sum::<usize>().saturating_sub(ALWAYS_ALLOWED_BYTES);
+    disconnect_largest(wanted.min(spare), shared, held);
+    wanted.min(spare) > 0
 }
 
 /// Whether unsent replies exceed the hard limit, which is twice `--max-buffers` plus 32 MiB. Backpressure relies on
@@ -130,20 +150,17 @@ fn has_too_many_replies(shared: &Shared) -> bool {
     total > limit && total - largest().unwrap_or(0) > limit
 }
 
-/// Disconnects the client that uses the most memory, as measured by `bytes`. Returns `false` if no client uses any.
-fn disconnect_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) -> bool {
-    let connections = shared.connections.iter();
-    let sizes = connections.map(|connection| (bytes(connection), connection.id, connection.from));
-    let Some((bytes @ 1.., number, from)) = sizes.max() else {
-        return false;
-    };
-    let limit = shared.settings.max_buffer_bytes;
-    shared.connections.closings.log(
-        from,
-        &format!(
+/// Disconnects the clients that use the most memory, as measured by `bytes`, until `wanted` bytes of it are free.
+fn disconnect_largest(mut wanted: usize, shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) {
+    let connections = shared.connections.iter().take_while(|_| wanted > 0);
+    let mut sizes = BinaryHeap::from_iter(connections.map(|it| (bytes(it), it.id, it.from)));
+    while let Some((bytes @ 1.., id, from)) = sizes.pop().filter(|_| wanted > 0) {
+        let limit = shared.settings.max_buffer_bytes;
+        let reason = format!(
             "it buffers {bytes} bytes, and all clients together exceed --max-buffers of {limit}, or the memory left"
-        ),
-    );
-    close_now(Connections::index_of(number), shared);
-    true
+        );
+        shared.connections.closings.log(from, &reason);
+        close_now(Connections::index_of(id), shared);
+        wanted = wanted.saturating_sub(bytes);
+    }
 }

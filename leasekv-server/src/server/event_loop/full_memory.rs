@@ -10,13 +10,19 @@ use leasekv::consensus::Time;
 /// The refusals count as ended after this long without a refused write, provided that memory is no longer full.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
-/// Tracks whether this member is currently refusing writes for `--max-memory`.
+/// Tracks whether this member is currently refusing writes, for `--max-memory` and for the memory limits.
 #[derive(Debug, Default)]
 pub(super) struct FullMemory {
+    for_keys: Refusals,
+    for_room: Refusals,
+    has_warned_of_default: bool,
+}
+
+#[derive(Debug, Default)]
+struct Refusals {
     /// The number of writes that were refused since the warning. Zero if no warning is active.
     refused: u64,
     last_refusal: Time,
-    has_warned_of_default: bool,
 }
 
 /// The start or the end of a period in which writes are refused.
@@ -42,7 +48,7 @@ impl FullMemory {
                 shared.settings.max_memory.unwrap_or_default()
             );
         }
-        match self.advance(now, shared.statistics().refused_for_memory.take(), is_full) {
+        match self.for_keys.advance(now, shared.statistics().refused_for_memory.take(), is_full) {
             Some(Change::Began) if keyspace.token_memory() > 0 => warn!(
                 "refusing writes (OOM) that would exceed the leader's --max-memory; the keys take {} bytes, and the tokens of \
                  ONCE {} for up to five minutes. Delete keys, or raise the limit",
@@ -60,8 +66,21 @@ impl FullMemory {
             ),
             None => {}
         }
+        match self.for_room.advance(now, shared.statistics().refused_for_room.take(), false) {
+            Some(Change::Began) => warn!(
+                "refusing requests (OOM) for the memory limit of the leader, of a majority or of this member; the keys take \
+                 {used} bytes. Run `leasekv-server status`, and delete keys or raise the limits that it names"
+            ),
+            Some(Change::Ended { refused }) => info!(
+                "no longer refusing requests for a memory limit: {refused} refused, none in the last {} s",
+                QUIET_PERIOD.as_secs()
+            ),
+            None => {}
+        }
     }
+}
 
+impl Refusals {
     /// Records the refusals since the last call. Returns the change to log, if any.
     fn advance(&mut self, now: Time, newly_refused: u64, is_full: bool) -> Option<Change> {
         let has_warned = self.refused > 0;
@@ -88,7 +107,7 @@ mod tests {
 
     #[test]
     fn refusals_that_come_and_go_get_two_lines() {
-        let mut memory = FullMemory::default();
+        let mut memory = Refusals::default();
         let mut at =
             |second, refused, is_full| memory.advance(Time::default() + Duration::from_secs(second), refused, is_full);
         assert_eq!(at(20, 0, false), None);
@@ -103,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_end_comes_ten_seconds_after_the_last_refusal() {
-        let mut memory = FullMemory::default();
+        let mut memory = Refusals::default();
         let mut at = |ms, refused| memory.advance(Time::from_epoch(Duration::from_millis(ms)), refused, false);
         assert_eq!([at(1_000, 1), at(5_000, 1), at(14_999, 0)], [Some(Change::Began), None, None]);
         assert_eq!(at(15_000, 0), Some(Change::Ended { refused: 2 }));

@@ -57,7 +57,7 @@ impl Housekeeping {
         }
         system::resident_bytes().inspect(|bytes| shared.node.member.note_resident_bytes(*bytes));
         recount_shared_messages(shared);
-        clients::disconnect_stuck_reader(now, shared);
+        clients::disconnect_stalled(polled_at, shared);
         members::disconnect_silent(polled_at, shared);
         self.protect_caches(now, shared, output);
         self.next_tick = now + TICK;

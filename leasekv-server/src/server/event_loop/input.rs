@@ -8,6 +8,8 @@
 //! from that client until its requests can run again (backpressure). The exception is a client that is blocked in a
 //! command such as `BLPOP`: the server keeps reading, to notice if that client disconnects (see [`must_read_ahead`]).
 //!
+//! Reading also waits while [incomplete requests take too much memory](super::intake).
+//!
 //! A TLS handshake costs as much as hundreds of requests, and thousands of clients may connect at once after a failover.
 //! So handshakes wait in a queue, and get at most about half of the event loop's time while others have work.
 //!
@@ -20,8 +22,8 @@ use std::time::Duration;
 
 use super::closing::{close, close_now, indices_where, unblock_if_closed};
 use super::copies::Waiters;
-use super::members;
 use super::output::Output;
+use super::{intake, members};
 use crate::budget::Budget;
 use crate::buffer;
 use crate::member::ConnectionId;
@@ -30,7 +32,8 @@ use crate::server::process::links::Links;
 use crate::server::process::node::Node;
 use crate::server::process::system::Event;
 use crate::server::process::tls;
-use crate::server::session::connections::{Connection, Connections, Remote};
+use crate::server::session::client::Client;
+use crate::server::session::connections::{Connection, Connections, Intake, Remote};
 use crate::server::session::{Shared, greeting, http, serving};
 use leasekv::consensus::Time;
 
@@ -52,6 +55,7 @@ pub(super) struct Input {
     ready: Vec<usize>,
     /// The indices of connections from which reading is suspended.
     paused: Vec<usize>,
+    intake: intake::Queue,
     /// The indices of connections that may have data for their TLS handshake. Those that have begun it come first.
     handshakes: VecDeque<usize>,
     /// When the last turn stopped serving `handshakes`, if it left some.
@@ -66,6 +70,7 @@ impl Input {
             buffer: vec![0; READ_BYTES.get()],
             ready: Vec::new(),
             paused: Vec::new(),
+            intake: intake::Queue::default(),
             handshakes: VecDeque::new(),
             handshakes_left_at: None,
             links,
@@ -138,7 +143,13 @@ impl Input {
     }
 
     /// Resumes reading from clients that were paused for backpressure and need not wait any longer.
-    pub(super) fn resume(&mut self, shared: &Shared, now: Time) {
+    pub(super) fn resume(&mut self, shared: &mut Shared, polled_at: Time) {
+        for index in self.intake.take_due(shared, polled_at) {
+            if let Some(connection) = shared.connections.get_mut(index).filter(|it| !it.is_ready) {
+                self.mark_ready(connection);
+            }
+        }
+        let now = shared.node.now();
         // Rotate the paused clients for fairness: whichever is resumed first may use up all the free buffer space.
         let mut paused = std::mem::take(&mut self.paused);
         let first = 1.min(paused.len());
@@ -212,7 +223,11 @@ impl Input {
                 return Ok(());
             }
         }
-        let count = match connection.stream.read(&mut self.buffer) {
+        let allowance = if connection.is_paused { Some(usize::MAX) } else { self.intake.allowance(connection, shared) };
+        let Some(max_bytes) = allowance.map(|bytes| bytes.min(self.buffer.len())) else {
+            return Ok(());
+        };
+        let count = match connection.stream.read(&mut self.buffer[..max_bytes]) {
             // EOF while reading ahead. The connection is paused and may have buffered requests, so only record the EOF.
             Ok(0) if connection.is_paused => {
                 (connection.is_half_closed, connection.is_drained) = (true, true);
@@ -243,8 +258,7 @@ impl Input {
         };
         if connection.is_paused {
             // This read only looks for the end of the connection (see `must_read_ahead`). Keep the bytes for later.
-            // The buffer is copied when it grows.
-            if shared.keyspace().process_limits().is_too_much_to_hold(2 * connection.input.len()) {
+            if intake::has_sent_too_far_ahead(connection, shared) {
                 let reason = "the server has no memory left for the requests behind its blocked one";
                 shared.connections.closings.log(connection.from, reason);
                 return Err(reason.to_owned());
@@ -252,7 +266,7 @@ impl Input {
             buffer::append(&mut connection.input, &self.buffer[..count]);
             return Ok(());
         }
-        if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES.get()) {
+        if connection.is_half_closed || connection.stream.may_have_more(count, max_bytes) {
             self.mark_ready(connection);
         }
         self.process_with_leftover(connection, &self.buffer[..count], shared)
@@ -261,7 +275,7 @@ impl Input {
     /// Reads once from a closing connection, and discards the bytes. Some clients read no replies until they have sent
     /// their whole pipeline, so they would block forever if the server stopped reading.
     fn discard_input(&mut self, connection: &mut Connection) {
-        (connection.is_paused, connection.input) = (false, Vec::new());
+        (connection.is_paused, connection.input, connection.intake) = (false, Vec::new(), Intake::default());
         if connection.stream.read(&mut self.buffer).is_ok_and(|count| count > 0) {
             self.mark_ready(connection);
         }
@@ -307,8 +321,15 @@ impl Input {
         match connection.remote {
             Remote::Unknown { .. } => Ok(at),
             Remote::Client(_) => {
-                let rest = &bytes[at..];
-                Ok(at + serving::serve(connection, rest, shared, now))
+                let transaction_bytes =
+                    |connection: &Connection| connection.client().map_or(0, Client::transaction_bytes);
+                let before = transaction_bytes(connection);
+                let used = serving::serve(connection, &bytes[at..], shared, now);
+                let has_finished = used > 0 && transaction_bytes(connection) < before.max(1);
+                let intake = &mut connection.intake;
+                (intake.read_at, intake.is_finishing) = (now, intake.is_finishing && !has_finished);
+                intake.reserved_bytes = intake.reserved_bytes.saturating_sub(used);
+                Ok(at + used)
             }
             Remote::Member(from) if !shared.node.peers.knows(from) => Err("the member was removed".to_owned()),
             Remote::Member(_) if at == bytes.len() => Ok(at),

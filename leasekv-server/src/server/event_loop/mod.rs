@@ -28,8 +28,10 @@
 //! | `copies` | `Waiters` answers `WAIT` and `WAITAOF` |
 //! | `members` | sends to the other members, and receives from them |
 //! | `resuming` | resumes read requests that were paused for backpressure |
+//! | `intake` | decides how much is read from a client while memory for requests is short |
 //! | `input` | `Input` reads from connections, and pauses and resumes them |
 //! | `clients` | the rules by which clients are disconnected |
+//! | `budgeting` | `Budgeting` derives the clients' budget from the memory that is left |
 //! | `standalone` | opens and closes the standalone port |
 //! | `ports` | `Ports` accepts connections |
 //! | `full_memory` | `FullMemory` logs when writes are refused for `--max-memory` |
@@ -42,6 +44,7 @@
 //! | `new_store` | refuses to create a store where the path, the directory or the passwords show a mistake |
 //! | `running` | starts the server, runs its turns, and cleans up |
 
+mod budgeting;
 mod clients;
 mod closing;
 mod copies;
@@ -49,6 +52,7 @@ mod full_memory;
 mod housekeeping;
 mod input;
 mod inquiry;
+mod intake;
 mod lingering;
 mod members;
 mod new_store;

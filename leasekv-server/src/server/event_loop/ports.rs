@@ -35,6 +35,7 @@ use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
 use crate::server::process::tls::Tls;
+use crate::server::session::client_budget::UnsentBytes;
 use crate::server::session::connections::{Connection, Connections, Remote, SlotKind};
 use crate::server::session::{Shared, greeting, slots};
 use leasekv::consensus::Time;
@@ -154,7 +155,7 @@ impl Ports {
         shared: &mut Shared,
     ) -> Result<(), String> {
         let is_free = kind.is_free(shared);
-        let Shared { node, connections, .. } = shared;
+        let Shared { node, connections, unsent_bytes, .. } = shared;
         if !is_free || connections.count() >= Connections::MAX {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
@@ -163,6 +164,9 @@ impl Ports {
         }
         let set_up = socket.set_nodelay(true);
         set_up.and_then(|()| system::keep_alive(&socket)).map_err(|error| error.to_string())?;
+        if *unsent_bytes != UnsentBytes::USUAL {
+            system::limit_unsent_bytes(&socket, unsent_bytes.option_value());
+        }
         let mut stream = match &self.tls {
             Some(tls) if listener == STANDALONE => tls.accept_application(socket).map_err(|error| error.to_string())?,
             Some(tls) if listener != HTTP => tls.accept(socket).map_err(|error| error.to_string())?,

@@ -151,14 +151,12 @@ fn start(
     let has_peers =
         !node.member.members().peers().is_empty() || !settings.join.is_empty() || settings.members.len() > 1;
     new_store::guard_open_store(&mut settings, safeguards, has_peers);
-    if has_peers && let Some(limit) = memory_limits.least() {
-        let warning = match given_max_memory {
-            Some(max_memory) => machine::low_limit_warning(limit, max_memory),
-            None => default_max_memory.map(|_| machine::default_max_memory_warning(limit)),
-        };
-        warning.inspect(|warning| warn!("{warning}"));
+    if let Some((limit, max_memory)) = memory_limits.least().zip(given_max_memory).filter(|_| has_peers) {
+        machine::low_limit_warning(limit, max_memory).inspect(|warning| warn!("{warning}"));
     }
-    node.member.set_process_memory(gauge.map(|gauge| Arc::new(gauge) as _), default_max_memory.is_some());
+    node.gauge = gauge.map(Arc::new);
+    node.gauge.iter().for_each(|gauge| gauge.set_limits(memory_limits, given_max_memory));
+    node.member.set_process_memory(node.gauge.clone().map(|gauge| gauge as _), default_max_memory.is_some());
     // If this server joined in an earlier run but has received nothing from the leader, it may have joined with a wrong
     // address. So it sends its current address to the cluster.
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {

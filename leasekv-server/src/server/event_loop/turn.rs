@@ -20,6 +20,7 @@ use std::time::Duration;
 use log::warn;
 use mio::Token;
 
+use super::budgeting::Budgeting;
 use super::copies::Waiters;
 use super::housekeeping::{self, Housekeeping};
 use super::input::Input;
@@ -40,6 +41,7 @@ use crate::server::process::signals::Requested;
 use crate::server::process::system::{self, Event, Events, Signals};
 use crate::server::process::tls::Tls;
 use crate::server::session::Shared;
+use crate::server::session::client_budget::{ClientBudget, UnsentBytes};
 use crate::server::session::commands::channels;
 use crate::server::session::connections::Connections;
 use crate::server::session::metrics::Metrics;
@@ -57,6 +59,7 @@ pub(crate) struct Server {
     pub(crate) shared: Shared,
     input: Input,
     output: Output,
+    budgeting: Budgeting,
     /// The clients that are blocked in `WAIT` or `WAITAOF`.
     waiters: Waiters,
     /// The checks that run once a second.
@@ -117,7 +120,9 @@ impl Server {
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
         let housekeeping = Housekeeping::new(node.now());
-        let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
+        let (budget, unsent_bytes) = (ClientBudget::UNLIMITED, UnsentBytes::USUAL);
+        let mut shared =
+            Shared { settings, node, metrics, connections, budget, unsent_bytes, is_shutdown_requested: false };
         let reloaders = Reloaders::new(tls.clone(), users.as_ref(), Arc::clone(&links));
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;
@@ -127,9 +132,8 @@ impl Server {
         // Loading a snapshot sets a flag which says that subscribers may have missed messages. Clear the flag, because
         // there are no subscribers yet.
         shared.node.member.take_skipped();
-        // Let the member pause read requests whose replies do not fit into the buffers. The module `resuming` continues
-        // them.
-        shared.node.member.allow_pauses(None);
+        let mut budgeting = Budgeting::new();
+        budgeting.update(shared.node.now(), &mut shared);
         ports.update_standalone(&mut shared, &mut output);
         Ok(Server {
             ports,
@@ -138,6 +142,7 @@ impl Server {
             shared,
             input: Input::new(Arc::clone(&links)),
             output,
+            budgeting,
             waiters: Waiters::default(),
             housekeeping,
             inquiry,
@@ -158,8 +163,7 @@ impl Server {
                 self.handle_events(events);
                 self.reloaders.advance(&mut self.shared, &mut self.output);
                 self.read_input();
-                let tight_bytes = self.shared.tight_reply_budget();
-                self.shared.node.member.allow_pauses(tight_bytes);
+                self.budgeting.update(self.turn.polled_at, &mut self.shared);
                 Ok(Some(Phase::Step))
             }
             Phase::Step => {
@@ -174,8 +178,8 @@ impl Server {
                 self.replicate();
                 self.reply();
                 self.allow_for_long_turn();
-                self.apply_backpressure();
                 self.run_timers();
+                self.apply_backpressure();
                 if self.shutdown.advance(&mut self.shared, &mut self.housekeeping) {
                     return Ok(None);
                 }
@@ -335,10 +339,12 @@ impl Server {
         }
     }
 
-    /// Resumes the paused clients for which there is room now, and disconnects those that buffer too much.
+    /// Disconnects the clients that buffer too much, and resumes those for which there is room now. Call this after all else
+    /// that can free memory.
     fn apply_backpressure(&mut self) {
-        self.input.resume(&self.shared, self.shared.node.now());
         clients::limit_buffers(&mut self.shared);
+        self.budgeting.update(self.turn.polled_at, &mut self.shared);
+        self.input.resume(&mut self.shared, self.turn.polled_at);
     }
 
     /// Runs the work that is triggered by timers rather than by socket events. [`pause`](Self::pause) must include each

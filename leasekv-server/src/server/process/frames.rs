@@ -176,13 +176,14 @@ pub(crate) fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
 pub(crate) fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     write_checked(STATUS_FLAG, to, |to| {
         encode(&(update.moment, update.state), to);
-        // Both further fields are optional, so the term must be written whenever the disk state is. Term 0 means that
-        // no failover is requested.
-        if update.disk != DiskState::Works {
+        // The further fields are optional, so each must be written whenever a later one is. Term 0 means that no failover
+        // is requested.
+        if update.disk != DiskState::Works || update.key_capacity.is_some() {
             encode(&(update.failover_term.unwrap_or(0), update.disk), to);
         } else if let Some(term) = &update.failover_term {
             encode(term, to);
         }
+        update.key_capacity.iter().for_each(|capacity| encode(capacity, to));
     });
 }
 
@@ -223,8 +224,9 @@ pub(crate) fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, 
             let (term, rest) = if rest.is_empty() { (0, rest) } else { take(rest)? };
             // Treat a missing or unknown disk state as `Works`, so that a later release can add states without breaking
             // the connection.
-            let disk = take(rest).map_or(DiskState::Works, |(disk, _)| disk);
-            Frame::StatusUpdate(StatusUpdate { moment, state, failover_term: (term > 0).then_some(term), disk })
+            let (disk, rest) = take(rest).unwrap_or((DiskState::Works, &[]));
+            let (failover_term, key_capacity) = ((term > 0).then_some(term), take(rest).ok().map(|(it, _)| it));
+            Frame::StatusUpdate(StatusUpdate { moment, state, failover_term, disk, key_capacity })
         }
         false => {
             let (mut message, rest): (Message<Batch>, _) = take(frame)?;

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::net::sockopt;
@@ -25,7 +26,7 @@ pub(crate) fn keep_alive(socket: impl AsFd) -> io::Result<()> {
 
 /// Reads a short file in `/proc`. Such files report a size of zero, so `fs::read_to_string` would start with a tiny
 /// buffer and need many reads.
-pub(super) fn read_status(path: &str) -> Option<String> {
+pub(super) fn read_status(path: impl AsRef<Path>) -> Option<String> {
     let mut text = String::with_capacity(4_096);
     std::fs::File::open(path).ok()?.take(1 << 20).read_to_string(&mut text).ok()?;
     Some(text)

@@ -1,7 +1,7 @@
 //! Functions that call the operating system to enable TCP keepalive, lower a thread's priority, read CPU times and
 //! memory limits, raise the open-file limit, and stop the server when its parent process exits.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use log::warn;
@@ -41,7 +41,7 @@ pub(crate) fn unix_time() -> Duration {
 }
 
 /// The limits on the memory of this process, in bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryLimits {
     /// The least of the machine's memory and the limits of the cgroups. Child processes share it.
     pub resident: Option<usize>,
@@ -55,8 +55,7 @@ impl MemoryLimits {
     pub(crate) fn read() -> MemoryLimits {
         // If there is no limit, cgroup v1 reports a huge number.
         let bytes = |limit: Option<u64>| usize::try_from(limit.filter(|bytes| *bytes < 1 << 60)?).ok();
-        let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let of_groups = limit_files(&groups).filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok());
+        let of_groups = cgroup_limits().into_iter().map(|(_, bytes)| bytes);
         MemoryLimits {
             resident: bytes(of_groups.chain(total_bytes()).min()),
             data: bytes(getrlimit(Resource::Data).current),
@@ -73,6 +72,14 @@ impl MemoryLimits {
         let share = MemoryLimits { resident: self.resident.map(|bytes| bytes / servers), ..self };
         share.least().map(|bytes| bytes / 2)
     }
+}
+
+/// The limits of this process's cgroups and their ancestors, each with the file that holds it.
+pub(super) fn cgroup_limits() -> Vec<(PathBuf, u64)> {
+    let groups = read_status("/proc/self/cgroup").unwrap_or_default();
+    limit_files(&groups)
+        .filter_map(|file| Some((PathBuf::from(&file), read_status(file)?.trim().parse().ok()?)))
+        .collect()
 }
 
 /// The paths of the files that hold the memory limits of a process's cgroups and their ancestors, for cgroup v2 and v1.
@@ -92,29 +99,21 @@ fn limit_files(groups: &str) -> impl Iterator<Item = String> {
     files("", "memory.max").chain(files("memory", "memory.limit_in_bytes"))
 }
 
-/// Returns a warning if the process's memory `limit` is lower than the manual recommends for a cluster member with this
-/// `--max-memory`.
-pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<String> {
-    let advised = max_memory.saturating_mul(3).saturating_add(max_memory / 2).saturating_add(100 << 20);
-    (limit < advised).then(|| {
-        format!(
-            "the memory limit of {} MiB is below 3.5 times --max-memory plus 100 MiB, so this member may be killed when it \
-             sends or receives a snapshot: raise the limit to {} MiB, or lower --max-memory",
-            limit >> 20,
-            advised.div_ceil(1 << 20)
-        )
-    })
+/// The limit that lets a member hold keys of `max_memory` bytes, a copy of them and their log, so that no write has to wait.
+pub(crate) fn advised_limit(max_memory: usize) -> usize {
+    max_memory.saturating_mul(3).saturating_add(max_memory / 2).saturating_add(100 << 20)
 }
 
-/// Like [`low_limit_warning`], for a member without `--max-memory`. The default is always higher than the manual recommends.
-pub(crate) fn default_max_memory_warning(limit: usize) -> String {
-    let advised_mib = (limit >> 20).saturating_sub(100) * 2 / 7;
-    format!(
-        "the memory limit of {} MiB is below 3.5 times the default of --max-memory plus 100 MiB, so with many keys this member \
-         may be killed when it sends or receives a snapshot: set --max-memory to {}mb or less",
-        limit >> 20,
-        advised_mib.max(1)
-    )
+/// Returns a warning if the keys of a cluster member may be unable to reach a given `--max-memory` within its `limit`.
+pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<String> {
+    (max_memory > limit / 2).then(|| {
+        format!(
+            "--max-memory is more than half of the memory limit of {} MiB, so writes may get OOM before the keys reach it: \
+             raise the limit to {} MiB, or lower --max-memory",
+            limit >> 20,
+            advised_limit(max_memory).div_ceil(1 << 20)
+        )
+    })
 }
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
@@ -178,11 +177,10 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_below_the_manuals_figure_gets_a_warning_with_that_figure() {
-        assert_eq!(low_limit_warning(996 << 20, 256 << 20), None);
-        assert!(low_limit_warning((996 << 20) - 1, 256 << 20).is_some_and(|it| it.contains("to 996 MiB")));
+    fn a_max_memory_above_the_default_gets_a_warning_with_the_manuals_limit() {
+        assert_eq!(low_limit_warning(512 << 20, 256 << 20), None);
+        assert!(low_limit_warning((512 << 20) - 1, 256 << 20).is_some_and(|it| it.contains("to 996 MiB")));
         assert!(low_limit_warning(1 << 30, usize::MAX).is_some());
-        assert!(default_max_memory_warning(996 << 20).contains("set --max-memory to 256mb"));
     }
 
     #[test]

@@ -5,21 +5,31 @@
 //! short value can reuse those pages, and a long one needs a new mapping. So only long allocations are compared with the
 //! mapped size.
 //!
+//! Without `--max-memory`, the room is also limited by [what other programs leave](super::sharing). With it, the operator has
+//! divided the memory already.
+//!
 //! A measurement reads a file in `/proc`, which is too slow for each command. It is reused for as long as the process
 //! cannot have used up the room that it showed, and for at least a millisecond.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
 use super::kernel::{read_status, size_in};
-use super::machine::MemoryLimits;
-use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, ProcessMemory};
+use super::machine::{MemoryLimits, advised_limit};
+use super::sharing::SharedLimit;
+use crate::redis::request_limits::{KeyCapacity, LONG_ALLOCATION_BYTES, ProcessMemory, Threshold, threshold_step};
 
 /// An upper bound on how fast a process can take memory.
 const BYTES_PER_MICROSECOND: usize = 16 << 10;
 const MEASURING_INTERVAL: Duration = Duration::from_millis(1);
+/// The same two figures for the other programs, whose memory takes longer to measure.
+const OTHERS_BYTES_PER_MICROSECOND: usize = 4 << 10;
+const OTHERS_INTERVAL: Duration = Duration::from_millis(10);
+/// The most members of one cluster that are assumed to share a limit.
+const MAX_SHARING_MEMBERS: usize = 3;
 /// The longest tick of a kernel.
 const COARSE_LAG: Duration = Duration::from_millis(10);
 
@@ -62,8 +72,40 @@ impl Sizes {
     }
 }
 
+/// What the other programs leave of the tightest limit that the process shares with them.
 #[derive(Clone, Copy, Debug)]
-struct Measurement {
+struct Others {
+    bytes: usize,
+    /// The resident size at which this process has no room left.
+    ceiling: isize,
+    at: Instant,
+}
+
+impl Others {
+    fn read(limits: &[SharedLimit], own_bytes: usize) -> Option<Others> {
+        let of = |limit: &SharedLimit| Some(Others::of(limit.bytes, limit.used_bytes()?.saturating_sub(own_bytes)));
+        limits.iter().filter_map(of).min_by_key(|it| it.ceiling)
+    }
+
+    fn of(limit: usize, bytes: usize) -> Others {
+        // A sixteenth of a large machine would refuse writes while gigabytes are free.
+        let ceiling = limit.cast_signed() - (reserve(limit.min(1 << 30)) + bytes).cast_signed();
+        Others { bytes, ceiling, at: Instant::now() }
+    }
+
+    fn may_have_filled(self, own_bytes: usize) -> bool {
+        let (age, room) = (self.at.elapsed(), usize::try_from(self.ceiling).unwrap_or(0).saturating_sub(own_bytes));
+        age >= OTHERS_INTERVAL && age.as_micros() > (room / OTHERS_BYTES_PER_MICROSECOND) as u128
+    }
+}
+
+/// The limits, and the last measurement.
+#[derive(Debug)]
+struct State {
+    limits: MemoryLimits,
+    /// Empty if other programs do not count.
+    shared_limits: Vec<SharedLimit>,
+    others: Option<Others>,
     sizes: Sizes,
     /// The room for a short allocation, and for a long one.
     rooms: [isize; 2],
@@ -74,30 +116,94 @@ struct Measurement {
     follows_release: bool,
 }
 
+impl State {
+    /// The room that the other programs leave.
+    fn shared_room(&self) -> isize {
+        self.others.map_or(isize::MAX / 2, |others| others.ceiling - self.sizes.resident.cast_signed())
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Gauge {
-    limits: MemoryLimits,
-    /// The least of `limits`.
-    limit: usize,
+    /// The least of the limits.
+    limit: AtomicUsize,
+    margin: AtomicUsize,
     at_start: Sizes,
-    last: Mutex<Measurement>,
+    state: Mutex<State>,
 }
 
 impl Gauge {
-    /// Create it before the keys are loaded. Returns `None` if the system does not tell the process's size.
+    /// Create it before the keys are loaded. Returns `None` if the system does not tell the process's size. Until
+    /// [`set_limits`](Self::set_limits) is called, it has no margin, and ignores other programs.
     pub(crate) fn new(limits: MemoryLimits) -> Option<Gauge> {
         let sizes = Sizes::read()?;
-        let last = Mutex::new(Measurement::of(sizes, limits, sizes, false));
-        Some(Gauge { limits, limit: limits.least().unwrap_or(usize::MAX), at_start: sizes, last })
+        let state = State {
+            limits,
+            shared_limits: Vec::new(),
+            others: None,
+            sizes,
+            rooms: [0, LONG_ALLOCATION_BYTES].map(|wanted| sizes.room(wanted, limits, sizes)),
+            at: Instant::now(),
+            coarse_at: coarse_time(),
+            follows_release: false,
+        };
+        let limit = limits.least().unwrap_or(usize::MAX).into();
+        Some(Gauge { limit, margin: 0.into(), at_start: sizes, state: Mutex::new(state) })
     }
 
-    fn repeat(&self, last: &mut Measurement, releases: bool) {
+    pub(crate) fn limits(&self) -> MemoryLimits {
+        self.state().limits
+    }
+
+    /// `max_memory` is the value of `--max-memory`, if it is given.
+    pub(crate) fn set_limits(&self, limits: MemoryLimits, max_memory: Option<usize>) {
+        self.limit.store(limits.least().unwrap_or(usize::MAX), Relaxed);
+        self.margin.store(margin(limits, max_memory), Relaxed);
+        let state = &mut *self.state();
+        (state.limits, state.others) = (limits, None);
+        state.shared_limits = if max_memory.is_none() { SharedLimit::all() } else { Vec::new() };
+        self.repeat(state, false);
+    }
+
+    /// How large the keys can become, if they take `used` bytes now.
+    pub(crate) fn key_capacity(&self, used: usize) -> KeyCapacity {
+        let state = self.state();
+        let own_room = state.sizes.room(0, state.limits, self.at_start);
+        // The other programs may be members of the same cluster, which grow with this one.
+        let growing =
+            (1 + state.others.map_or(0, |it| it.bytes.div_ceil(state.sizes.resident.max(1)))).min(MAX_SHARING_MEMBERS);
+        KeyCapacity(Threshold::ALL.map(|threshold| {
+            let (own, shared) = (own_room - threshold.floor(self), state.shared_room() - threshold.floor(self));
+            let room = own.min(shared).min(shared / growing.cast_signed());
+            u32::try_from(used.saturating_add_signed(room) >> 20).unwrap_or(u32::MAX)
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn repeat(&self, state: &mut State, releases: bool) {
         if releases {
             mimalloc::collect(true);
         }
         // Reading fails if the process has no file descriptor left.
-        *last = Measurement::of(Sizes::read().unwrap_or(last.sizes), self.limits, self.at_start, releases);
+        state.sizes = Sizes::read().unwrap_or(state.sizes);
+        if state.others.is_none_or(|others| others.may_have_filled(state.sizes.resident)) {
+            state.others = Others::read(&state.shared_limits, state.sizes.resident).or(state.others);
+        }
+        let room = |wanted| state.sizes.room(wanted, state.limits, self.at_start).min(state.shared_room());
+        state.rooms = [0, LONG_ALLOCATION_BYTES].map(room);
+        (state.at, state.coarse_at, state.follows_release) = (Instant::now(), coarse_time(), releases);
     }
+}
+
+/// The room that producers must leave. With the advised limit, the reserve is enough for workers and clients, because the keys
+/// cannot fill the process. A `ulimit` has no margin, because it counts memory that can be used again.
+fn margin(limits: MemoryLimits, max_memory: Option<usize>) -> usize {
+    let is_advised = |limit| max_memory.is_some_and(|bytes| bytes > 0 && limit >= advised_limit(bytes));
+    let limit = limits.resident.filter(|limit| Some(*limit) == limits.least() && !is_advised(*limit));
+    limit.map_or(0, |limit| 2 * threshold_step(limit))
 }
 
 /// Reads a clock that is several times cheaper than [`Instant`], and lags by up to [`COARSE_LAG`].
@@ -109,22 +215,19 @@ fn coarse_time() -> Duration {
     Duration::try_from(clock_gettime(SOURCE)).unwrap_or_default()
 }
 
-impl Measurement {
-    fn of(sizes: Sizes, limits: MemoryLimits, at_start: Sizes, follows_release: bool) -> Measurement {
-        let rooms = [0, LONG_ALLOCATION_BYTES].map(|wanted| sizes.room(wanted, limits, at_start));
-        Measurement { sizes, rooms, at: Instant::now(), coarse_at: coarse_time(), follows_release }
-    }
-}
-
 impl ProcessMemory for Gauge {
     fn limit(&self) -> usize {
-        self.limit
+        self.limit.load(Relaxed)
+    }
+
+    fn margin(&self) -> usize {
+        self.margin.load(Relaxed)
     }
 
     fn room(&self, wanted: usize, may_release: bool) -> isize {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = |it: &Measurement| it.rooms[usize::from(wanted >= LONG_ALLOCATION_BYTES)];
-        let spare = |it: &Measurement| usize::try_from(room(it)).ok()?.checked_sub(wanted);
+        let mut last = self.state();
+        let room = |it: &State| it.rooms[usize::from(wanted >= LONG_ALLOCATION_BYTES)];
+        let spare = |it: &State| usize::try_from(room(it)).ok()?.checked_sub(wanted);
         let spare_bytes = spare(&last);
         let may_be_used_up =
             |age: Duration| spare_bytes.is_none_or(|it| age.as_micros() > (it / BYTES_PER_MICROSECOND) as u128);
@@ -144,14 +247,14 @@ impl ProcessMemory for Gauge {
     }
 
     fn room_for_short_values(&self, key_bytes: usize) -> Option<isize> {
-        let mapped = MemoryLimits { resident: None, ..self.limits };
+        let state = self.state();
+        let mapped = MemoryLimits { resident: None, ..state.limits };
         mapped.least()?;
-        let sizes = self.last.lock().unwrap_or_else(PoisonError::into_inner).sizes;
-        Some(sizes.room(0, mapped, self.at_start).saturating_sub_unsigned(key_bytes))
+        Some(state.sizes.room(0, mapped, self.at_start).saturating_sub_unsigned(key_bytes))
     }
 
     fn release(&self) {
-        self.repeat(&mut self.last.lock().unwrap_or_else(PoisonError::into_inner), true);
+        self.repeat(&mut self.state(), true);
     }
 }
 
@@ -174,6 +277,35 @@ mod tests {
         ] {
             let rooms = [64 << 10, (64 << 10) - 1].map(|wanted| sizes.room(wanted, limits, AT_START) >> 20);
             assert_eq!(rooms, [for_long_mib, for_short_mib], "{limits:?}");
+        }
+    }
+
+    #[test]
+    fn producers_leave_a_margin_unless_the_limit_is_the_advised_one() {
+        let limits = |mib, data| MemoryLimits { resident: Some(mib * MIB), data, address_space: None };
+        for (limits, max_memory_mib, margin_mib) in [
+            (limits(512, None), None, 32),
+            (limits(512, None), Some(0), 32),
+            (limits(512, None), Some(118), 32),
+            (limits(512, None), Some(117), 0),
+            (limits(9_000, None), None, 64),
+            (limits(9_000, Some(512 * MIB)), None, 0),
+        ] {
+            assert_eq!(margin(limits, max_memory_mib.map(|mib| mib * MIB)), margin_mib * MIB, "{limits:?}");
+        }
+    }
+
+    #[test]
+    fn members_that_share_a_limit_report_their_share_of_its_room() {
+        let gauge = Gauge::new(MemoryLimits { resident: Some(1_024 * MIB), data: None, address_space: None });
+        let gauge = gauge.expect("Linux");
+        // The reserve is 80 MiB, and the thresholds are 32 MiB apart.
+        for (others_mib, capacity_mib) in
+            [(0, [794, 826, 858]), (200, [322, 338, 354]), (444, [150, 160, 171]), (764, [30, 54, 64])]
+        {
+            gauge.state().sizes.resident = 200 * MIB;
+            gauge.state().others = Some(Others::of(1_024 * MIB, others_mib * MIB));
+            assert_eq!(gauge.key_capacity(50 * MIB), KeyCapacity(capacity_mib), "{others_mib}");
         }
     }
 }

@@ -13,6 +13,7 @@
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
 //! | `clock` | the member's clock, which counts suspended time |
 //! | `machine` | resource limits, CPU times and thread priorities |
+//! | `sharing` | measures the memory that other programs take |
 //! | `memory` | measures how much memory the process has left |
 //! | [`logging`] | writes the log without blocking |
 //! | `service` | reports the result of startup to systemd |
@@ -57,6 +58,7 @@ pub(crate) mod node;
 pub(crate) mod problem;
 mod readiness;
 pub(crate) mod service;
+mod sharing;
 #[cfg_attr(test, expect(dead_code, reason = "the simulation has its own"))]
 pub(crate) mod signals;
 pub(crate) mod stream;

@@ -26,6 +26,7 @@ use log::{Level, error, info, log, warn};
 
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
+use super::memory::Gauge;
 use super::problem::{DISK_HANGS_AFTER, Problem};
 use super::readiness::{Facts, Role, level_of};
 use super::system::{self, Directory};
@@ -72,6 +73,8 @@ pub(crate) struct Node {
     pub directory: Directory,
     /// Frozen copies of the keyspace, which `member verify` compares between members.
     pub checkpoints: Checkpoints,
+    /// `None` if the process is not measured.
+    pub gauge: Option<Arc<Gauge>>,
     clock: Clock,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
     last_leader: Id,
@@ -102,6 +105,8 @@ pub(crate) struct Node {
     /// The last time that the disk made progress or was idle: it completed a write or part of a snapshot, or had no
     /// Raft state to write. A hanging disk is detected by the time since then.
     disk_progress_at: Time,
+    /// The number of a durable write that the member must not acknowledge yet.
+    unreported_write: Option<u64>,
     /// Set by the disk's thread after each sync.
     pub(crate) has_synced: Arc<AtomicBool>,
     /// If this member has lost files: since when the other members have been a working majority without it.
@@ -236,6 +241,7 @@ impl Node {
             identity,
             directory,
             checkpoints: Checkpoints::default(),
+            gauge: None,
             clock,
             last_leader: id,
             has_led,
@@ -249,6 +255,7 @@ impl Node {
             written: Default::default(),
             pending_peers_write: None,
             disk_progress_at: now,
+            unreported_write: None,
             has_synced: Arc::default(),
             dispensable_since: None,
             catches_up_until: Time::ZERO,
@@ -347,8 +354,10 @@ impl Node {
     pub(crate) fn step(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
+            (self.unreported_write, self.disk_progress_at) = (Some(number), now);
+        }
+        if let Some(number) = self.unreported_write.take_if(|_| !self.member.follows_without_applying()) {
             self.member.note_durable(now, number);
-            self.disk_progress_at = now;
         }
         if self.has_synced.swap(false, Ordering::Relaxed) {
             self.disk_progress_at = now;

@@ -17,7 +17,7 @@
 //! [`Hold::EarlierReplies`], and the caller sets [`Client::must_drain`]. The reply to `SET` clears that flag. `INFO` is
 //! then parsed again, and runs.
 //!
-//! Once the replies to all clients have used up `--max-buffers`, each client is limited to an equal share of it. But
+//! Once the replies to all clients have used up [their budget](super::client_budget), each client is limited to an equal share of it. But
 //! some replies must be buffered even beyond that share: replies to writes that are already in the log, to reads sent
 //! before such writes, and to blocked readers that a write wakes. If unread replies pile up to twice `--max-buffers`
 //! plus 32 MiB, the event loop disconnects the clients with the most unread data.
@@ -44,7 +44,9 @@ use super::slots;
 use crate::budget::Budget;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
+use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
 use crate::redis::op::Op;
+use crate::redis::request_limits::{ALWAYS_ALLOWED_BYTES, Threshold};
 use crate::redis::rights::Denial;
 use crate::redis::{self, Error, Kind, Spec};
 use leasekv::consensus::Time;
@@ -62,8 +64,10 @@ const MAX_EXPENSIVE_READS: Budget = Budget { usual: 32, least: 2 };
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
 /// its pipeline first.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A shorter write is forwarded without a check of the memory. The process's reserve covers it.
-const LONG_WRITE_BYTES: usize = 1 << 20;
+/// A request that takes less memory runs without a check. The process's reserve covers it.
+const LONG_REQUEST_BYTES: usize = 3 << 20;
+/// The memory that each argument of a request takes while it is parsed, passed on and answered.
+const ARGUMENT_BYTES: usize = 64;
 
 /// A parsed request.
 #[derive(Debug)]
@@ -107,6 +111,9 @@ pub(super) enum Hold {
 pub(super) enum Refusal<'a> {
     /// The unread replies take too much memory.
     NoRoom,
+    /// The process lacks the memory for a long `ONCE`. An error would deny that an earlier attempt has run, so the connection
+    /// is closed.
+    NoMemoryForOnce,
     /// The client occupies an operator slot and sent an application's command, but no client slot is free.
     NoSlot,
     /// The command is unknown, malformed or not available to this client. This also aborts the client's transaction.
@@ -142,7 +149,7 @@ impl Load {
         }
     }
 
-    /// Whether the replies to all clients have used up `--max-buffers`.
+    /// Whether the replies to all clients have used up their budget.
     fn is_full(self, server: &impl Facts) -> bool {
         self.own_bytes + self.others_bytes >= server.max_buffer_bytes()
     }
@@ -228,9 +235,11 @@ pub(super) fn decide<'a>(
     if spec.kind == Kind::Connection && client.waiting() > 0 && follows_earlier_requests(spec, client) {
         return Decision::Hold(Hold::EarlierReplies);
     }
-    // The leader checks only its own memory, and this member copies a write several times to forward it.
-    if let Some(error) = long_write_bytes(client, spec, request.args).and_then(|bytes| server.refusal_to_copy(bytes)) {
+    if let Some((bytes, threshold)) = long_request(client, spec, request.args)
+        && let Some(error) = server.lack_of_room(threshold, bytes)
+    {
         return match client.waiting() {
+            0 if spec.op == Op::Once => Decision::Refuse(Refusal::NoMemoryForOnce),
             0 => Decision::Refuse(Refusal::Invalid(error)),
             _ => Decision::Hold(Hold::EarlierReplies),
         };
@@ -238,13 +247,18 @@ pub(super) fn decide<'a>(
     Decision::Run(spec)
 }
 
-/// The length of a long request at the standalone port that may add data. `ONCE` does not count, because a retry must get
-/// the reply of the first attempt.
-fn long_write_bytes(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<usize> {
+/// If a request is long, the memory for its copies at this member, and the threshold up to which it may take that. The leader
+/// decides on what a write adds, but a follower that forwards much data must also leave room for its workers.
+fn long_request(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<(usize, Threshold)> {
     let transaction = client.transaction.as_ref().filter(|_| spec.op == Op::Exec);
-    let bytes = transaction.map_or_else(|| args.iter().map(|arg| arg.len()).sum(), |it| it.bytes());
+    let length = transaction.map_or_else(|| args.iter().map(|arg| arg.len()).sum(), |it| it.bytes());
+    let bytes = COPIES_OF_A_WRITE * length + ARGUMENT_BYTES * args.len();
     let may_add = || transaction.is_some() || spec.kind == Kind::Write && (spec.may_add(args) || spec.has_script(args));
-    (bytes >= LONG_WRITE_BYTES && client.is_standalone && spec.op != Op::Once && may_add()).then_some(bytes)
+    match bytes >= LONG_REQUEST_BYTES {
+        true if client.is_standalone && spec.op != Op::Once && may_add() => Some((bytes, Threshold::Adding)),
+        true if bytes > ALWAYS_ALLOWED_BYTES => Some((bytes, Threshold::Last)),
+        _ => None,
+    }
 }
 
 /// Estimates the length of the reply to a request; `None` if it is short.
@@ -385,6 +399,7 @@ pub(crate) fn may_resume(connection: &Connection, shared: &Shared) -> bool {
         && (connection.is_paused || connection.output.len() < REPLY_BYTES_PER_TURN.get())
         && (!connection.is_standalone || shared.serves_standalone())
         && shared.member().can_resume()
+        && shared.member().has_room_for_paused(ConnectionId(connection.id))
 }
 
 #[cfg(test)]

@@ -65,10 +65,25 @@ pub(crate) struct Connection {
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub measured_usage: BufferUsage,
+    /// Where the connection stands in the budget for requests.
+    pub intake: Intake,
     /// Whether the connection was accepted at the standalone port.
     pub is_standalone: bool,
     /// For a connection from another member: the state of the pings and acknowledgements that detect a dead link.
     pub liveness: Incoming,
+}
+
+/// Decides how much the event loop may read from a client while memory for requests is short.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Intake {
+    /// The length up to which the budget has granted the incomplete request at the beginning of the input.
+    pub reserved_bytes: usize,
+    /// Whether the server reads nothing until the budget has room.
+    pub is_waiting: bool,
+    /// Whether this is the one connection that may exceed the budget, until its request or transaction is complete.
+    pub is_finishing: bool,
+    /// When bytes were last read.
+    pub read_at: Time,
 }
 
 /// The memory that the buffers of a client's connection use, in bytes.
@@ -78,8 +93,8 @@ pub(crate) struct BufferUsage {
     pub requests: usize,
     /// The memory for unsent replies, plus an estimate for the replies to requests that are not answered yet.
     pub replies: usize,
-    /// That estimate alone.
-    pub expected: usize,
+    /// The part of both that takes no memory yet: that estimate, and the reserved rest of an incomplete request.
+    pub promised: usize,
 }
 
 impl BufferUsage {
@@ -119,6 +134,11 @@ impl Connection {
         }
     }
 
+    /// The bytes that the client has sent, and that have not run: its input, and the commands since `MULTI`.
+    pub(crate) fn begun_bytes(&self) -> usize {
+        self.input.len() + self.client().map_or(0, Client::transaction_bytes)
+    }
+
     /// Whether the client has an unanswered blocking request.
     pub(crate) fn is_blocking(&self) -> bool {
         self.client().and_then(Client::blocking_bytes).is_some()
@@ -139,12 +159,15 @@ impl Connection {
     /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
     fn buffer_usage(&self) -> BufferUsage {
         match &self.remote {
-            Remote::Client(client) => BufferUsage {
-                requests: self.input.len() + client.queued_bytes(),
-                // Count the whole output buffer, including bytes that were sent but not yet freed.
-                replies: self.output.held_bytes() + client.held_bytes(),
-                expected: client.expected_bytes(),
-            },
+            Remote::Client(client) => {
+                let unreceived = self.intake.reserved_bytes.saturating_sub(self.input.len());
+                BufferUsage {
+                    requests: self.input.len() + unreceived + client.queued_bytes(),
+                    // Count the whole output buffer, including bytes that were sent but not yet freed.
+                    replies: self.output.held_bytes() + client.held_bytes(),
+                    promised: client.expected_bytes() + unreceived,
+                }
+            }
             _ => BufferUsage::default(),
         }
     }
@@ -253,6 +276,7 @@ impl Connections {
             is_paused: false,
             stuck_since: None,
             measured_usage: BufferUsage::default(),
+            intake: Intake::default(),
             is_standalone: false,
             liveness: Incoming::default(),
         });
@@ -298,8 +322,11 @@ impl Connections {
         let (before, now) = (connection.measured_usage, connection.buffer_usage());
         self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
         self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
-        self.buffer_usage.expected = self.buffer_usage.expected - before.expected + now.expected;
+        self.buffer_usage.promised = self.buffer_usage.promised - before.promised + now.promised;
         connection.measured_usage = now;
+        if let Some(Client { subscriptions, .. }) = connection.client_mut() {
+            subscriptions.counted_bytes = subscriptions.bytes;
+        }
         let index = Self::index_of(connection.id);
         self.table[index] = Some(connection);
     }
@@ -308,8 +335,8 @@ impl Connections {
     pub(crate) fn remove(&mut self, connection: &Connection) {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
-        self.buffer_usage.expected -= connection.measured_usage.expected;
-        debug_assert!(self.buffer_usage.expected <= self.buffer_usage.replies, "the estimate is part of the replies");
+        self.buffer_usage.promised -= connection.measured_usage.promised;
+        debug_assert!(self.buffer_usage.promised <= self.buffer_usage.bytes(), "what is promised is part of the usage");
         self.slots.release(connection.id);
         self.monitors.remove(connection.id, Self::index_of(connection.id));
         self.free.push(Self::index_of(connection.id));

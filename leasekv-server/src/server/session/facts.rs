@@ -17,6 +17,7 @@ use super::commands::versions::{self, Verdict};
 use super::shared::Shared;
 use crate::member::forwarding::Availability;
 use crate::member::peers::split_brain::ServingState;
+use crate::redis::request_limits::Threshold;
 use crate::redis::{Error, Spec};
 use leasekv::consensus::Time;
 
@@ -40,8 +41,8 @@ pub(super) trait Facts {
     /// The memory limit for the replies to all clients, in bytes.
     fn max_buffer_bytes(&self) -> usize;
     fn client_count(&self) -> usize;
-    /// The reply to a request of `bytes`, if the process lacks the memory to pass it on.
-    fn refusal_to_copy(&self, bytes: usize) -> Option<Error>;
+    /// The reply to a request that takes `bytes` of memory, if the process would then reach `threshold`.
+    fn lack_of_room(&self, threshold: Threshold, bytes: usize) -> Option<Error>;
     /// The estimated length of the reply to a read or write.
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
     /// Whether the current log version allows a request to run. See [`versions::check`].
@@ -89,8 +90,9 @@ impl Facts for Shared {
         self.connections.clients
     }
 
-    fn refusal_to_copy(&self, bytes: usize) -> Option<Error> {
-        self.keyspace().process_limits().refusal_to_copy(bytes)
+    fn lack_of_room(&self, threshold: Threshold, bytes: usize) -> Option<Error> {
+        let limits = self.keyspace().process_limits();
+        (!limits.has_room_before(threshold, bytes)).then(|| limits.lack_of_room())
     }
 
     #[inline]

@@ -9,6 +9,7 @@
 //! | `monitors` | the clients that have sent `MONITOR`, and the output that is queued for them |
 //! | `closings` | logs why connections are closed |
 //! | [`connections`] | the connections that clients and other members have opened |
+//! | [`client_budget`] | the budget for the memory that clients make the server hold |
 //! | [`delays`] | the samples of the latency monitor (`LATENCY`) |
 //! | [`metrics`] | counters and durations |
 //! | `shared` | the state that all connections share |
@@ -25,6 +26,7 @@
 
 mod admission;
 pub(crate) mod client;
+pub(crate) mod client_budget;
 mod closings;
 pub(crate) mod commands;
 pub(crate) mod connections;

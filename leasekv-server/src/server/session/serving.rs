@@ -223,6 +223,10 @@ fn refuse(
             }
             return false;
         }
+        Refusal::NoMemoryForOnce => {
+            caller.client.closing_reason = Some("the server has no memory left for its ONCE request".to_owned());
+            return true;
+        }
         Refusal::NoSlot => {
             caller.reply(|reply| reply.encoded(greeting::TOO_MANY));
             greeting::note_rejected(caller.from, shared);

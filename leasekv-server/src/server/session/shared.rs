@@ -2,6 +2,7 @@
 //!
 //! An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 
+use super::client_budget::{ClientBudget, UnsentBytes};
 use super::connections::Connections;
 use super::metrics::Metrics;
 use crate::member::Member;
@@ -20,22 +21,26 @@ pub(crate) struct Shared {
     pub metrics: Metrics,
     /// All connections except the one that is being served.
     pub connections: Connections,
+    pub budget: ClientBudget,
+    /// The limit that all connections' sockets have.
+    pub unsent_bytes: UnsentBytes,
     /// Whether a signal or the command `SHUTDOWN` has requested a stop.
     pub is_shutdown_requested: bool,
 }
 
 impl Shared {
-    /// The memory for the replies to all clients, in bytes. It is `--max-buffers`, unless the process has less left.
+    /// The memory for the replies to all clients, in bytes.
+    #[inline]
     pub(crate) fn reply_budget(&self) -> usize {
-        self.settings.max_buffer_bytes.min(self.tight_reply_budget().unwrap_or(usize::MAX))
+        self.settings.max_buffer_bytes.min(self.budget.for_replies(self.connections.buffer_usage))
     }
 
-    /// What the process has left for replies, if they take too much of its memory.
-    pub(crate) fn tight_reply_budget(&self) -> Option<usize> {
-        let (usage, limits) = (self.connections.buffer_usage, self.keyspace().process_limits());
-        // An expected reply is not yet part of the process's size, and will be copied on its way to the connection.
-        let bytes = usage.replies.saturating_add(usage.expected.saturating_mul(4));
-        limits.is_too_much_to_hold(bytes).then(|| limits.left_to_share(usage.replies, usage.expected))
+    /// The memory for the incomplete requests of all clients, in bytes. One more request must fit into `--max-buffers`.
+    #[inline]
+    pub(crate) fn request_budget(&self) -> usize {
+        let Settings { max_buffer_bytes, max_request_bytes, .. } = self.settings;
+        let configured = max_buffer_bytes - max_request_bytes.min(max_buffer_bytes / 2);
+        configured.min(self.budget.for_requests(self.connections.buffer_usage))
     }
 
     /// This member's command statistics.

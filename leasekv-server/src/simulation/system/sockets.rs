@@ -103,6 +103,8 @@ pub(crate) fn deliver_all() {
     });
 }
 
+pub(crate) fn limit_unsent_bytes(_: &TcpStream, _: u32) {}
+
 pub(crate) fn keep_alive(_: &TcpStream) -> io::Result<()> {
     Ok(())
 }

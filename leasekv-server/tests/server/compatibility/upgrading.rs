@@ -22,17 +22,26 @@ const IN_2096: u64 = 4_000_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Release {
+    /// The last release with the previous disk format, to which `--hold-version` keeps the way back.
+    Earlier,
     Last,
     /// The current build with `--hold-version`.
     Held,
     Current,
 }
 
-/// Returns the path of the last release's server: the one in a variable such as `LEASEKV_RELEASE_1e56883e`, or else one
-/// that is built from the Git history.
 fn last_release() -> PathBuf {
+    program_of(COMMITS.split_whitespace().next_back().expect("a release"))
+}
+
+fn earlier_release() -> PathBuf {
+    program_of(COMMITS.lines().find_map(|line| line.strip_prefix("0.11.0 ")).expect("a release"))
+}
+
+/// Returns the path of a release's server: the one in a variable such as `LEASEKV_RELEASE_5bad83a9`, or else one that is
+/// built from the Git history.
+fn program_of(commit: &str) -> PathBuf {
     static BUILDING: Mutex<()> = Mutex::new(());
-    let commit = COMMITS.split_whitespace().next_back().expect("a release");
     if let Some(program) = std::env::var_os(format!("LEASEKV_RELEASE_{commit}")) {
         return program.into();
     }
@@ -68,6 +77,7 @@ fn last_release() -> PathBuf {
 /// Selects the program for the servers that are started from now on.
 fn select(cluster: &mut Cluster, release: Release) {
     cluster.set_shell_prelude(&match release {
+        Release::Earlier => format!("shift; set -- '{}' \"$@\"; ", earlier_release().display()),
         Release::Last => format!("shift; set -- '{}' \"$@\"; ", last_release().display()),
         Release::Held => "set -- \"$@\" --hold-version; ".to_owned(),
         Release::Current => String::new(),
@@ -154,7 +164,20 @@ fn lead_in_turn(cluster: &Cluster) {
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_rolling_upgrade_a_downgrade_and_another_upgrade_lose_nothing() {
     under_scripts_and_transactions(found([Release::Last; 3]), |cluster| {
-        for release in [Release::Held, Release::Last, Release::Current] {
+        for release in [Release::Current, Release::Last, Release::Current] {
+            for position in 0..3 {
+                restart_on(cluster, position, release);
+                lead_in_turn(cluster);
+            }
+        }
+    });
+}
+
+#[test]
+#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn a_held_upgrade_a_downgrade_and_the_format_upgrade_lose_nothing() {
+    under_scripts_and_transactions(found([Release::Earlier; 3]), |cluster| {
+        for release in [Release::Held, Release::Earlier, Release::Current] {
             for position in 0..3 {
                 assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [9; 3]);
                 restart_on(cluster, position, release);
@@ -162,18 +185,18 @@ fn a_rolling_upgrade_a_downgrade_and_another_upgrade_lose_nothing() {
             }
         }
         (0..3).for_each(|position| cluster.await_latest_format(position));
-        assert_last_release_refuses(cluster, 1);
+        assert_earlier_release_refuses(cluster, 1);
     });
 }
 
-/// Checks that the last release names the format of an upgraded directory and leaves it alone. Then starts the member again.
-fn assert_last_release_refuses(cluster: &mut Cluster, position: usize) {
+/// Checks that the earlier release names the format of an upgraded directory and leaves it alone. Then starts the member again.
+fn assert_earlier_release_refuses(cluster: &mut Cluster, position: usize) {
     assert!(cluster.terminate(position).success());
     let without_lock = |cluster: &Cluster| {
         Vec::from_iter(cluster.files(position).into_iter().filter(|(path, _)| !path.ends_with("lock")))
     };
     let before = without_lock(cluster);
-    select(cluster, Release::Last);
+    select(cluster, Release::Earlier);
     cluster.spawn(position, &[]);
     assert!(!cluster.await_exit(position).success());
     cluster.await_log(position, "format 10, but format 9");
@@ -202,7 +225,7 @@ fn a_single_server_goes_back_while_it_is_held_and_later_by_a_backup() {
     let random = &mut StdRng::seed_from_u64(1);
     server.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
     // The option stays during the downgrade, as in the manual.
-    for (round, release) in (1..).zip([Release::Last, Release::Current, Release::Last, Release::Current]) {
+    for (round, release) in (1..).zip([Release::Earlier, Release::Current, Release::Earlier, Release::Current]) {
         let scale = Scale { keys: 50, members: 50 };
         let mut lines = Vec::from_iter((0..2_000).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)));
         lines.extend(REDIS_8_REQUESTS.map(|line| format!("ONCE {} {line}", random.random::<u64>())));
@@ -217,11 +240,11 @@ fn a_single_server_goes_back_while_it_is_held_and_later_by_a_backup() {
     restart_on(&mut server, 0, Release::Current);
     let replies = pipeline(&mut server.standalone_client(0), &REDIS_8_REQUESTS.map(str::to_owned));
     assert!(!replies.iter().any(|it| matches!(it, Value::Error(_))), "{replies:?}");
-    assert_last_release_refuses(&mut server, 0);
+    assert_earlier_release_refuses(&mut server, 0);
 
     let (backup, _) = dump(PROGRAM, &format!("--at {}", server.address(0)));
-    let old = found([Release::Last; 3]);
-    run_with_input(last_release(), &format!("import - --at {}", old.running_addresses()), &backup, 0);
+    let old = found([Release::Earlier; 3]);
+    run_with_input(earlier_release(), &format!("import - --at {}", old.running_addresses()), &backup, 0);
     for read in [&["DBSIZE"][..], &["MGET", "k", "n", "rounds"], &["XRANGE", "x", "-", "+"], &["XPENDING", "x", "g"]] {
         assert_eq!(old.submit_with_retries(read), server.submit_with_retries(read), "{read:?}");
     }
@@ -230,12 +253,12 @@ fn a_single_server_goes_back_while_it_is_held_and_later_by_a_backup() {
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_new_cluster_forms_from_both_releases_with_either_as_its_first_leader() {
-    let mut unseen = vec![Release::Last, Release::Held];
+    let mut unseen = vec![Release::Last, Release::Current];
     // The first election cannot be steered, but the release with two members wins it more often.
     for attempt in 0..30 {
         let Some(&wanted) = unseen.first() else { break };
         let mut releases = [wanted; 3];
-        releases[2 - attempt % 3] = if wanted == Release::Last { Release::Held } else { Release::Last };
+        releases[2 - attempt % 3] = if wanted == Release::Last { Release::Current } else { Release::Last };
         let cluster = found(releases);
         let leader = cluster.leader();
         if cluster.client(leader).submit(&["INFO", "replication"]).text().contains("\nterm:1\r") {
@@ -245,7 +268,7 @@ fn a_new_cluster_forms_from_both_releases_with_either_as_its_first_leader() {
             lead_in_turn(cluster);
             // Each release reads what the cluster's first leader has logged.
             (0..3).for_each(|position| restart_on(cluster, position, releases[(position + 1) % 3]));
-            (0..3).for_each(|position| assert_eq!(cluster.disk_format(position), 9));
+            (0..3).for_each(|position| assert_eq!(cluster.disk_format(position), 10));
         });
     }
     assert_eq!(unseen, []);
@@ -277,7 +300,7 @@ fn the_tools_of_each_release_work_with_the_servers_of_the_other() {
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_member_of_a_held_cluster_turns_clients_away_until_it_leads() {
     let mut cluster = Cluster::unpacked("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[STANDALONE]);
-    select(&mut cluster, Release::Last);
+    select(&mut cluster, Release::Earlier);
     (1..3).for_each(|position| cluster.spawn(position, &["--hold-version"]));
     cluster.submit_with_retries(&["SET", "held", "1"]);
     select(&mut cluster, Release::Current);
@@ -331,7 +354,19 @@ fn members_of_both_releases_stay_equal_under_random_commands() {
     for leader in [0, 1, 0, 2] {
         restart_on(&mut cluster, 0, Release::Current);
         cluster.run_member(&format!("transfer {}", leader + 1));
-        // A member of the last release passes on the options that it lacks, and logs them if it leads.
+        assert_members_stay_equal(&cluster, random, 200);
+    }
+}
+
+#[test]
+#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_stay_equal_and_refuse_new_commands_beside_the_earlier_release() {
+    let mut cluster = found([Release::Earlier; 3]);
+    let random = &mut StdRng::seed_from_u64(1);
+    for leader in [0, 1, 0, 2] {
+        restart_on(&mut cluster, 0, Release::Current);
+        cluster.run_member(&format!("transfer {}", leader + 1));
+        // A member of the earlier release passes on the options that it lacks, and logs them if it leads.
         cluster.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
         for (position, line) in (0..3).flat_map(|position| REDIS_8_REQUESTS.map(|line| (position, line))) {
             let lines = [line.to_owned(), format!("ONCE {} {line}", random.random::<u64>())];

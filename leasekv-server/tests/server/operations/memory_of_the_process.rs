@@ -125,10 +125,14 @@ fn without_a_limit_for_the_keys_writes_get_oom_when_the_process_is_full() {
 #[test]
 fn a_member_with_peers_warns_of_a_limit_for_keys_that_the_machine_cannot_hold() {
     let mut cluster = Cluster::with_data(2, &["--max-memory", "1000000gb"]);
-    cluster.await_log(0, "is below 3.5 times --max-memory");
+    cluster.await_log(0, "--max-memory is more than half of the memory limit");
     cluster.set_options(&[]);
+    let earlier = cluster.log(0).matches("WARN").count();
     restart_under(LIMIT, &mut cluster, &[]);
-    cluster.await_log(0, "set --max-memory to 117mb or less");
+    cluster.await_log(0, "the keys may take 256 MiB");
+    let log = cluster.log(0);
+    let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("WARN")).skip(earlier));
+    assert!(!warnings.iter().any(|line| line.contains("memory")), "the default is safe: {warnings:?}");
     cluster.assert_works();
 }
 

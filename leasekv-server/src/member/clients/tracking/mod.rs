@@ -39,7 +39,6 @@ use super::request::{ConnectionId, Submitted, Viewers};
 use super::served::Served;
 use crate::redis::keyspace::observing::{Calls, Change};
 use crate::redis::packed::packed_len;
-use crate::redis::request_limits::Limits;
 use crate::redis::{Keyspace, pack, unpack};
 use broadcasts::Broadcasts;
 use footprint::{Footprint, may_have_read};
@@ -320,9 +319,14 @@ impl Tracking {
         self.deliver(replies);
     }
 
-    /// Invalidates the oldest keys if the process has too little memory left for the table.
-    pub(crate) fn fit_into(&mut self, limits: &Limits) {
-        if limits.is_too_much_to_hold(self.table.bytes()) {
+    /// The memory of the table of tracked keys, in bytes.
+    pub(crate) fn table_bytes(&self) -> usize {
+        self.table.bytes()
+    }
+
+    /// Invalidates some of the oldest keys if the table takes more than `max_bytes`.
+    pub(crate) fn fit_into(&mut self, max_bytes: usize) {
+        if self.table.bytes() > max_bytes {
             self.shrink_table_to(self.table.bytes() / 16 * 15);
         }
     }

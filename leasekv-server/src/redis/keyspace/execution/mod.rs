@@ -21,6 +21,8 @@ mod dispatch;
 #[cfg(test)]
 mod function_tests;
 mod functions;
+#[cfg(test)]
+mod memory_tests;
 mod old_scripts;
 mod once;
 pub mod outcome;

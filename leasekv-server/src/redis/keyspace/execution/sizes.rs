@@ -2,6 +2,7 @@
 
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::commands::selecting::selected_len;
+use crate::redis::keyspace::commands::streams::reading::XreadArgs;
 use crate::redis::keyspace::commands::{bitmaps, strings};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
@@ -9,6 +10,7 @@ use crate::redis::number::integer;
 use crate::redis::op::Op;
 use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
+use crate::redis::specs::Group;
 use crate::redis::table::{Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
 use crate::redis::transaction::Reader;
 use crate::redis::types::{List, Stored};
@@ -157,6 +159,21 @@ impl Keyspace {
             _ if is_transaction(spec) => self.estimate_transaction(args).reply_bytes,
             _ => 0,
         }
+    }
+
+    /// For `XREAD` and `XREADGROUP`, estimates the length of the reply and the memory of the new pending entries. Unlike
+    /// [`reply_bytes`](Self::reply_bytes), it looks at the entries that they would get now. Both are 0 for other commands.
+    pub(crate) fn stream_read_bytes(&self, spec: &Spec, args: &[&[u8]]) -> [usize; 2] {
+        let (database, args) = split_prefix(args);
+        let (spec, args) = spec.inner(args);
+        let reading = (spec.may_block() && spec.properties.group == Group::Stream).then(|| XreadArgs::parse(args).ok());
+        reading.flatten().map_or([0; 2], |it| it.estimate(self.replicated.databases.get(database)))
+    }
+
+    /// The memory that an `XREADGROUP` takes beyond what its length shows; 0 for other writes.
+    pub(crate) fn claimed_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+        let [reply, pending] = if spec.may_claim(args) { self.stream_read_bytes(spec, args) } else { [0; 2] };
+        reply.saturating_add(pending).min(u32::MAX as usize)
     }
 
     /// Estimates the sizes for EXEC in one pass. A read may return a value that the same transaction has written. So

@@ -13,7 +13,8 @@
 //! A flush is undone from the keys as they were before its log entry, which lack all other writes in that entry. So a
 //! request that flushes must come first in its entry. If it follows other writes, the trial *defers* it: it leaves no
 //! trace, and the caller runs it again in a later trial. Only running a script shows whether it flushes, so a script or
-//! a transaction is undone afterwards.
+//! a transaction is undone afterwards. The trial also defers a [bulk removal](Keyspace::is_bulk_removal), which the caller
+//! then logs without a trial.
 
 use std::sync::Arc;
 
@@ -38,7 +39,9 @@ use crate::redis::keyspace::storage::tokens;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::op::Op;
 use crate::redis::reply::{Protocol, Reply, Shape};
-use crate::redis::request_limits::{DiskRoom, Guard, Limit};
+use crate::redis::request_limits::{
+    ALWAYS_ALLOWED_BYTES, DiskRoom, Guard, KeyCapacity, LONG_ALLOCATION_BYTES, Limit, Threshold,
+};
 use crate::redis::rights::Requester;
 use crate::redis::script;
 use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
@@ -133,9 +136,11 @@ pub struct Trial<'k> {
     pub lacks_disk: bool,
     /// The disk space for all requests of the trial.
     pub disk_room: DiskRoom,
-    /// Whether a request that flushes after other writes is deferred. The caller must then ask
+    /// How large the keys may become, so that a majority of the voters holds them.
+    pub(crate) majority_capacity: KeyCapacity,
+    /// Whether flushes after other writes, and bulk removals, are deferred. The caller must then ask
     /// [`take_is_deferred`](Self::take_is_deferred) after each request.
-    pub(crate) defers_flushes: bool,
+    pub(crate) may_defer: bool,
     /// Whether any write has run.
     has_written: bool,
     /// Whether the present request is deferred if it flushes.
@@ -167,7 +172,8 @@ impl Trial<'_> {
             has_added_entries: false,
             may_end_waits: false,
             disk_room: DiskRoom::UNLIMITED,
-            defers_flushes: false,
+            majority_capacity: KeyCapacity::UNLIMITED,
+            may_defer: false,
             has_written: false,
             follows_writes: false,
             is_deferred: false,
@@ -194,7 +200,7 @@ impl Trial<'_> {
         std::mem::take(&mut self.has_added_entries)
     }
 
-    /// Whether the last request was deferred, because it flushes. Its reply must then be discarded.
+    /// Whether the last request was deferred. Its reply must then be discarded.
     pub(crate) fn take_is_deferred(&mut self) -> bool {
         std::mem::take(&mut self.is_deferred)
     }
@@ -263,8 +269,9 @@ impl Trial<'_> {
         reply: &mut Reply,
     ) {
         self.requester = requester;
-        self.follows_writes = self.defers_flushes && self.has_written;
-        self.is_deferred = self.follows_writes && spec.runs_flush(args);
+        self.follows_writes = self.may_defer && self.has_written;
+        self.is_deferred = self.follows_writes && spec.runs_flush(args)
+            || self.may_defer && self.keyspace.is_bulk_removal(spec, args) && self.disk_room.is_ample_for_request(args);
         if self.is_deferred {
             return;
         }
@@ -277,8 +284,10 @@ impl Trial<'_> {
         let may_fill_disk_or_process = || {
             let room = self.disk_room_after(self.outcome.len(), self.keyspace.bytes());
             let bytes = args.iter().map(|arg| arg.len() + 1).sum::<usize>() + super::padding_bytes(spec, args);
+            let growth = bytes + self.keyspace.claimed_bytes(spec, args);
             !room.is_ample_for(bytes)
-                || !self.keyspace.has_room_to_grow(bytes)
+                || !self.keyspace.has_room_to_grow(growth)
+                || !self.majority_capacity.has_room_to_grow(self.keyspace, growth)
                 || self.keyspace.write_may_take_too_many(spec, args)
         };
         let may_lack_space = (is_full || self.lacks_disk) && spec.may_add(args) || is_full && spec.may_name_key(args);
@@ -364,16 +373,38 @@ impl Trial<'_> {
         if !room.fits(logged, sizes, usage.has_added && added > 0) {
             return Some(Limit::Disk);
         }
-        let (max, used) = (self.keyspace.local.limits.max_memory?, self.keyspace.key_memory());
+        self.lacking_memory(logged)
+    }
+
+    /// Decides whether there is memory to keep the changes of the request that has just run, and logs `logged` bytes.
+    fn lacking_memory(&self, logged: usize) -> Option<Limit> {
+        let (usage, limits, used) = (self.usage, &self.keyspace.local.limits, self.keyspace.key_memory());
         let added = used.saturating_sub(usage.memory_before);
         // Emptying a full queue takes a little memory first: to move a job, or to note its delivery.
         let may_exceed = !usage.has_added || usage.has_freed && added <= MOVING_BYTES;
-        let ceiling = match may_exceed {
+        let ceiling = |max: usize| match may_exceed {
             // Tokens do not count here: no client can free them, and emptying the queue may add more.
             true => max.saturating_add(max.max(MAX_VALUE_BYTES)),
             false => max.saturating_sub(usage.token_memory),
         };
-        (added > 0 && used > ceiling).then_some(Limit::KeyMemory)
+        if added > 0 && limits.max_memory.is_some_and(|max| used > ceiling(max)) {
+            return Some(Limit::KeyMemory);
+        }
+        // This size includes tokens, scripts and libraries.
+        let has_grown = self.keyspace.bytes() > usage.bytes_before;
+        let threshold = match added {
+            1.. if !may_exceed => Threshold::Adding,
+            ..=MOVING_BYTES => Threshold::Last,
+            _ => Threshold::Claiming,
+        };
+        // The process has the new data now, so its measured size includes them.
+        if has_grown && !limits.has_room_before(threshold, 0) {
+            return Some(Limit::ProcessMemory);
+        }
+        // A follower holds the whole outcome while it applies it, and may take more for the keys than is counted.
+        let needed = self.keyspace.used_memory() + added + added.max(logged);
+        let matters = has_grown || logged > ALWAYS_ALLOWED_BYTES;
+        (matters && !self.majority_capacity.holds(threshold, needed)).then_some(Limit::MajorityMemory)
     }
 
     /// Runs a request, or a command in a transaction or a script.
@@ -418,10 +449,11 @@ impl Trial<'_> {
         let length = args.iter().map(|arg| arg.len()).sum();
         self.check_memory(length, reply)?;
         let padding = super::padding_bytes(spec, args);
-        if let Some(guard) = &reply.guard {
-            // Any request may take a little, but what a write adds would stay.
-            let lacks_room = !self.keyspace.has_room_for(COPIES_OF_A_WRITE * length + padding);
-            guard.check(Limit::ProcessMemory, lacks_room && spec.may_add(args))?;
+        if let Some(guard) = reply.guard.as_ref().filter(|_| spec.may_add(args)) {
+            // A short write may belong to a worker's request. `lacking_memory` decides that at the end.
+            let bytes = COPIES_OF_A_WRITE * length + padding;
+            let threshold = if bytes < LONG_ALLOCATION_BYTES { Threshold::Last } else { Threshold::Adding };
+            guard.check(Limit::ProcessMemory, !guard.limits().has_room_before(threshold, bytes))?;
         }
         let (freed, before) = (self.keyspace.replicated.databases.shrinks(), self.keyspace.key_bytes());
         // A plain write gives the same result whether or not it shares a trial with others.

@@ -8,6 +8,7 @@ use crate::member::peers::handshake::{LogEnd, Refusal, Status};
 use crate::member::peers::history::History;
 use crate::member::peers::lineage::Lineage;
 use crate::redis::channels::Topic;
+use crate::redis::request_limits::KeyCapacity;
 use crate::server::process::checksums::DAMAGED;
 use leasekv::consensus::configuration::Configuration;
 use leasekv::consensus::message::{
@@ -124,10 +125,10 @@ fn forwarded_messages() -> Vec<forwarding::Message> {
 fn frames() -> Vec<Frame> {
     let (moment, state) = (handshake().history.stamp(), Status { has_log: false, lacks_room: true });
     let updates = [
-        StatusUpdate { moment: None, state, failover_term: None, disk: DiskState::Works },
-        StatusUpdate { moment, state, failover_term: Some(3), disk: DiskState::Works },
-        StatusUpdate { moment, state, failover_term: None, disk: DiskState::Hangs },
-        StatusUpdate { moment, state, failover_term: Some(3), disk: DiskState::LostFiles },
+        StatusUpdate { moment: None, state, failover_term: None, disk: DiskState::Works, key_capacity: None },
+        StatusUpdate { moment, state, failover_term: Some(3), disk: DiskState::Works, key_capacity: None },
+        StatusUpdate { moment, state, failover_term: None, disk: DiskState::Hangs, key_capacity: None },
+        StatusUpdate { moment, state, failover_term: Some(3), disk: DiskState::LostFiles, key_capacity: None },
     ];
     let mut all = vec![Frame::Ping, Frame::Busy];
     all.extend(updates.map(Frame::StatusUpdate));
@@ -186,6 +187,15 @@ fn every_frame_has_the_bytes_of_0_11_0_and_is_read_as_it_was_written() {
         assert_eq!((next_frame(&bytes, &mut at), at), (Ok(Some(frame)), bytes.len()));
     }
     assert_eq!(recorded.next(), None);
+}
+
+#[test]
+fn a_status_keeps_its_other_fields_beside_a_capacity_for_keys() {
+    for frame in frames() {
+        let Frame::StatusUpdate(update) = frame else { continue };
+        let frame = Frame::StatusUpdate(StatusUpdate { key_capacity: Some(KeyCapacity([0, 300, u32::MAX])), ..update });
+        assert_eq!(next_frame(&bytes_of(&frame), &mut 0), Ok(Some(frame)));
+    }
 }
 
 #[test]

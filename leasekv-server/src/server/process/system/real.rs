@@ -71,6 +71,16 @@ pub(crate) fn reset_on_close(socket: &TcpStream) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO))?)
 }
 
+/// Limits the bytes that a socket accepts before it can send them (`TCP_NOTSENT_LOWAT`); 0 selects the system's setting.
+/// Only Linux charges them to the process's cgroup, so nothing is done elsewhere.
+pub(crate) fn limit_unsent_bytes(socket: &TcpStream, bytes: u32) {
+    // If this fails, the socket keeps its usual buffer.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
+    #[cfg(not(target_os = "linux"))]
+    let _ = (socket, bytes);
+}
+
 /// Blocks until a socket is writable, for `timeout` at most.
 pub(crate) fn wait_until_writable(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
     let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;

@@ -60,7 +60,7 @@ impl Facts for Server {
         10
     }
 
-    fn refusal_to_copy(&self, _: usize) -> Option<Error> {
+    fn lack_of_room(&self, _: Threshold, _: usize) -> Option<Error> {
         self.lacks_memory.then_some(Error::constant("OOM"))
     }
 
@@ -125,7 +125,7 @@ fn a_healthy_server_runs_valid_requests() {
 
 #[test]
 fn without_memory_a_write_of_a_mebibyte_waits_for_earlier_replies_and_is_then_refused() {
-    let (server, filler) = (Server { lacks_memory: true, ..Server::default() }, "x".repeat((1 << 20) - 4));
+    let (server, filler) = (Server { lacks_memory: true, ..Server::default() }, "x".repeat((1 << 20) - 68));
     let outcome = |client: &Client, start| outcome(client, &format!("{start}{filler}"), &server);
     let mut standalone = client(|it| it.is_standalone = true);
     for (start, expected) in [

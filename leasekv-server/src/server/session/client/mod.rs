@@ -122,6 +122,8 @@ pub(crate) struct Client {
     pub next_database: Option<usize>,
     /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
     pub wanted_bytes: usize,
+    /// The most bytes of a reply that the server builds itself, by the memory that was left at the last such command.
+    pub(super) max_reply_bytes: usize,
     /// Whether the client treats this server as a Sentinel; `None` until it sends a command that tells either way.
     pub is_for_sentinel: Option<bool>,
     pub subscriptions: Subscriptions,
@@ -321,6 +323,7 @@ impl Client {
             database: 0,
             next_database: None,
             wanted_bytes: 0,
+            max_reply_bytes: usize::MAX,
             is_for_sentinel: None,
             subscriptions: Subscriptions::default(),
             tracking: None,
@@ -508,7 +511,12 @@ impl Client {
         std::mem::take(&mut self.watches)
     }
 
-    /// The memory used by watched keys, a transaction's queued commands, a blocking request, subscriptions and the
+    /// The memory of the commands since `MULTI`, in bytes.
+    pub(crate) fn transaction_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.bytes())
+    }
+
+    /// The memory used by the parser, watched keys, a transaction's queued commands, a blocking request, subscriptions and the
     /// prefixes of `CLIENT TRACKING`, in bytes.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
@@ -516,7 +524,8 @@ impl Client {
             + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes)
             + 2 * self.watches.len()
             + self.watched.1 * size_of::<(usize, Vec<u8>)>()
-            + self.transaction.as_ref().map_or(0, |transaction| transaction.bytes())
+            + self.transaction_bytes()
+            + self.parser.bytes()
     }
 
     /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` is an upper bound on the size
@@ -543,6 +552,8 @@ impl Client {
 
     /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
     pub(crate) fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+        let max_bytes = self.max_reply_bytes;
+        let write = |reply: &mut Reply<'_>| reply.within(max_bytes, write);
         if !self.reply_mode.is_silent() {
             return self.reply_in_any_mode(output, write);
         }

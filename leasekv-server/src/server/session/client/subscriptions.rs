@@ -17,6 +17,8 @@ pub(crate) struct Subscriptions {
     pub shard_channels: BTreeSet<Arc<[u8]>>,
     /// The approximate memory for all these names, in bytes.
     pub bytes: usize,
+    /// The part of `bytes` that the total of all connections includes.
+    pub counted_bytes: usize,
 }
 
 impl Subscriptions {

@@ -65,6 +65,7 @@ pub(super) fn answer(
     now: Time,
 ) -> Result<(), Error> {
     sentinel::note_command(caller.client, spec);
+    caller.client.max_reply_bytes = shared.keyspace().process_limits().max_unguarded_reply_bytes();
     let is_standalone = caller.client.is_standalone;
     let ok = |caller: &mut Caller<'_>| caller.reply(|reply| reply.ok());
     match spec.op {

@@ -18,7 +18,6 @@ use super::sentinel;
 use crate::redis::channels::{ChannelKind, Topic};
 use crate::redis::glob::matches;
 use crate::redis::op::Op;
-use crate::redis::request_limits::Limits;
 use crate::redis::{Error, Protocol, Reply, Spec};
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
@@ -69,7 +68,7 @@ pub(crate) fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 
 /// Runs a command that begins or ends subscriptions. Each channel or pattern gets its own reply.
 pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
-    let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
+    let Subscriptions { channels, patterns, shard_channels, bytes, counted_bytes } = &mut caller.client.subscriptions;
     let mut registry = shared.keyspace().channels();
     // Each reply has the number of the client's subscriptions. As in Redis, channels and patterns are counted together,
     // and shard channels separately. `others` is the part of that number which this command cannot change.
@@ -89,8 +88,11 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
                  memory together (--max-buffers)"
             )));
         }
-        if shared.keyspace().process_limits().is_too_much_to_hold(*bytes + added) {
-            return Err(Error::constant("OOM the server has no memory left for more subscriptions of this client"));
+        // The total is from before this client's present pipeline.
+        let usage = shared.connections.buffer_usage;
+        let total = usage.requests + bytes.saturating_sub(*counted_bytes) + added;
+        if added > 0 && total > limit.min(shared.budget.for_requests(usage)) {
+            return Err(Error::constant("OOM the server has no memory left for more subscriptions"));
         }
         for name in names {
             let name = Arc::<[u8]>::from(*name);
@@ -175,27 +177,24 @@ pub(crate) fn announce(before: Id, shared: &Shared) {
 ///
 /// Replies can be limited by pausing the client's requests, but pushed messages are caused by other clients. So a
 /// receiver that reads too slowly is disconnected. That happens if its unread messages exceed [`MAX_UNREAD_BYTES`], or
-/// if all clients together exceed `--max-buffers` or what the process has left, and this client uses more than its fair
-/// share.
+/// if all clients together exceed [the budget for replies](Shared::reply_budget), and this client uses more than its
+/// fair share.
 #[derive(Debug)]
 pub(crate) struct PushBudget {
-    /// The value of `--max-buffers`.
+    /// The budget for replies.
     max_bytes: usize,
     /// The memory that the output of all clients currently uses.
     used: usize,
     /// Each client's fair share of `max_bytes`. It applies only once `used` exceeds `max_bytes`.
     fair_share: usize,
-    clients: usize,
-    limits: Arc<Limits>,
     /// The indices of the connections that must be closed, because they have missed a message.
     pub(crate) slow: BTreeSet<usize>,
 }
 
 impl PushBudget {
     pub(crate) fn new(shared: &Shared) -> PushBudget {
-        let (max_bytes, used) = (shared.settings.max_buffer_bytes, shared.connections.buffer_usage.replies);
-        let (clients, limits) = (shared.connections.clients.max(1), Arc::clone(shared.keyspace().process_limits()));
-        PushBudget { max_bytes, used, fair_share: max_bytes / clients, clients, limits, slow: BTreeSet::new() }
+        let (max_bytes, used) = (shared.reply_budget(), shared.connections.buffer_usage.replies);
+        PushBudget { max_bytes, used, fair_share: max_bytes / shared.connections.clients.max(1), slow: BTreeSet::new() }
     }
 
     /// Calls `write` to add a message to a client's output. If the client's unread messages then exceed a limit, its
@@ -247,10 +246,7 @@ impl PushBudget {
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
             false if self.used > self.max_bytes && own > self.fair_share => {
-                format!("all clients together exceed --max-buffers of {}", self.max_bytes)
-            }
-            false if own > self.used / self.clients && self.limits.is_too_much_to_hold(self.used) => {
-                "the server has no memory left for them".to_owned()
+                format!("all clients together exceed --max-buffers, or the memory left, of {}", self.max_bytes)
             }
             false => return None,
         };

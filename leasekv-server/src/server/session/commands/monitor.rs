@@ -203,7 +203,7 @@ fn line(database: usize, from: impl Display, spec: &Spec, args: &[&[u8]], shared
     let bytes: usize = args.iter().map(|arg| arg.len()).sum();
     // Escaping makes up to four bytes of one. The line is copied when it grows, and again for each monitor.
     let needed = 4 * bytes * (2 + shared.connections.monitors.ids.len());
-    let is_too_long = shared.keyspace().process_limits().is_too_much_to_hold(2 * needed);
+    let is_too_long = needed > shared.budget.for_replies(shared.connections.buffer_usage);
     let summary = is_too_long.then(|| format!("({} bytes)", bytes - args[0].len()));
     let shortened = summary.as_ref().map(|summary| [args[0], summary.as_bytes()]);
     let args = shortened.as_ref().map_or(args, |it| &it[..]);

@@ -104,6 +104,23 @@ impl<'a> XreadArgs<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
+    /// Estimates the length of the reply and the memory of the pending entries that the request would add, in bytes. The
+    /// first entries of each stream stand for the others.
+    pub(crate) fn estimate(&self, items: &Items) -> [usize; 2] {
+        const SAMPLES: usize = 16;
+        let (mut reply_bytes, mut count) = (0_usize, 0_usize);
+        for (key, start) in self.keys.iter().zip(self.start_ids(items).unwrap_or_default()) {
+            let Ok(stream) = items.collection_or_empty::<Stream>(key) else { continue };
+            let selected = stream.after(start).len().min(self.count);
+            let sample = stream.after(start).take(selected.min(SAMPLES));
+            let sample_bytes: usize = sample.flat_map(Entry::words).map(|word| word.len() + 16).sum();
+            reply_bytes = reply_bytes.saturating_add(sample_bytes / selected.clamp(1, SAMPLES) * selected);
+            count += selected;
+        }
+        let adds_pending = self.group_and_consumer.is_some() && self.needs_acknowledgement;
+        [reply_bytes, if adds_pending { count.saturating_mul(PENDING_MEMORY_BYTES) } else { 0 }]
+    }
+
     /// Whether XREADGROUP asks only for entries that its group has not read.
     pub(crate) fn wants_only_new(&self) -> bool {
         self.ids.iter().all(|id| *id == b">")

@@ -1,0 +1,154 @@
+//! Decides how much is read from a client, so that incomplete requests stay within [their budget](Shared::request_budget).
+//!
+//! If all clients simply stopped at the limit, half-received requests would fill the budget, and all would wait for each
+//! other. So a client is read if one of these holds, and otherwise waits:
+//!
+//! 1. The budget has room. It then reserves the announced length of the present argument, so that this can be completed.
+//! 2. The client holds less than [`SHORT_BYTES`]. So deletions and operators' commands never wait.
+//! 3. The client is *finishing*: one at a time may exceed the budget, until its request or transaction is complete.
+//!
+//! The waiting clients get to finish in the order of their arrival. One that stops sending loses that right after
+//! [`FINISHING_TIMEOUT`], and is [closed](super::clients::disconnect_stalled) later. Other members are always read.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::server::session::Shared;
+use crate::server::session::connections::{Connection, Connections, Remote};
+use leasekv::consensus::Time;
+
+/// A request of this length is read whatever the budget has left.
+pub(super) const SHORT_BYTES: usize = 4 << 10;
+const FINISHING_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The clients that the budget has no room for, by the IDs of their connections.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    waiting: VecDeque<u64>,
+    /// The client that was last allowed to finish. It may have done so since.
+    finishing: Option<u64>,
+}
+
+/// What a client may send without the right to finish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Grant {
+    bytes: usize,
+    reserved_bytes: usize,
+}
+
+impl Grant {
+    /// `left` is the unused part of the budget. Returns `None` if the client may send nothing.
+    fn of(connection: &Connection, left: usize) -> Option<Grant> {
+        let needed = connection.client().map_or(0, |client| client.parser.needed_bytes());
+        Grant::new(connection.input.len(), connection.begun_bytes(), needed, connection.intake.reserved_bytes, left)
+    }
+
+    fn new(received: usize, begun: usize, needed: usize, reserved: usize, left: usize) -> Option<Grant> {
+        let (reserved_bytes, beyond) = match left.checked_sub(needed.saturating_sub(received.max(reserved))) {
+            Some(beyond) => (reserved.max(needed), if beyond >= SHORT_BYTES { beyond } else { 0 }),
+            None => (reserved, 0),
+        };
+        let bytes = (reserved_bytes.saturating_sub(received) + beyond).max(SHORT_BYTES.saturating_sub(begun));
+        (bytes > 0).then_some(Grant { bytes, reserved_bytes })
+    }
+}
+
+fn unused_budget(shared: &Shared) -> usize {
+    shared.request_budget().saturating_sub(shared.connections.buffer_usage.requests)
+}
+
+/// Whether a client has sent nothing for `timeout` before the last poll, although the server would have read it.
+pub(super) fn is_silent(connection: &Connection, timeout: Duration, polled_at: Time) -> bool {
+    let waits_for_server = connection.is_paused && connection.stuck_since.is_none();
+    !(connection.is_ready || connection.intake.is_waiting || waits_for_server)
+        && connection.intake.read_at + timeout <= polled_at
+}
+
+/// Whether the requests that a client has sent behind a blocked one take too much memory. Such a client cannot wait,
+/// because only reading shows whether it has left.
+pub(super) fn has_sent_too_far_ahead(connection: &Connection, shared: &Shared) -> bool {
+    let usage = shared.connections.buffer_usage;
+    let budget = shared.budget.for_requests(usage);
+    usage.requests > budget && connection.input.len() > SHORT_BYTES.max(budget / shared.connections.clients.max(1))
+}
+
+impl Queue {
+    /// The most bytes to read from a connection now. If it is `None`, the client waits for [`take_due`](Self::take_due).
+    pub(super) fn allowance(&mut self, connection: &mut Connection, shared: &Shared) -> Option<usize> {
+        match connection.remote {
+            Remote::Client(_) => {}
+            // It may be a member.
+            Remote::Unknown { .. } => return Some(unused_budget(shared).max(SHORT_BYTES)),
+            _ => return Some(usize::MAX),
+        }
+        let grant = Grant::of(connection, unused_budget(shared));
+        if grant.is_none() && self.waiting.is_empty() && self.finisher(shared).is_none() {
+            (self.finishing, connection.intake.is_finishing) = (Some(connection.id), true);
+        }
+        let bytes = match grant {
+            Some(Grant { bytes, reserved_bytes }) => {
+                connection.intake.reserved_bytes = reserved_bytes;
+                Some(bytes)
+            }
+            // Reading far beyond the request would leave its successors in the input.
+            None => connection.intake.is_finishing.then(|| connection.begun_bytes()),
+        };
+        if bytes.is_none() && !connection.intake.is_waiting {
+            self.waiting.push_back(connection.id);
+        }
+        connection.intake.is_waiting = bytes.is_none();
+        bytes
+    }
+
+    fn finisher<'s>(&self, shared: &'s Shared) -> Option<&'s Connection> {
+        find(self.finishing?, shared).filter(|connection| connection.intake.is_finishing)
+    }
+
+    /// Returns the indices of the waiting connections that may now be read. `polled_at` is the time of the last poll.
+    pub(super) fn take_due(&mut self, shared: &mut Shared, polled_at: Time) -> Vec<usize> {
+        self.waiting.retain(|id| find(*id, shared).is_some_and(|it| it.intake.is_waiting && !it.is_closing));
+        let (mut due, mut left) = (Vec::new(), unused_budget(shared));
+        if self.finisher(shared).is_none_or(|it| it.is_closing || is_silent(it, FINISHING_TIMEOUT, polled_at))
+            && let Some(next) = self.waiting.pop_front()
+        {
+            if let Some(earlier) = self.finishing.replace(next).and_then(|id| shared.connections.by_id(id)) {
+                earlier.intake.is_finishing = false;
+            }
+            let intake = &mut shared.connections.by_id(next).expect("it was just found").intake;
+            (intake.is_finishing, intake.is_waiting) = (true, false);
+            due.push(Connections::index_of(next));
+        }
+        for connection in self.waiting.iter().filter_map(|id| find(*id, shared)) {
+            if let Some(grant) = Grant::of(connection, left) {
+                left = left.saturating_sub(grant.bytes);
+                due.push(Connections::index_of(connection.id));
+            }
+        }
+        due
+    }
+}
+
+fn find(id: u64, shared: &Shared) -> Option<&Connection> {
+    shared.connections.get(Connections::index_of(id)).filter(|connection| connection.id == id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_read_if_its_argument_fits_or_it_holds_little() {
+        for (received, begun, needed, reserved, left, expected) in [
+            (0, 0, 0, 0, 50_000, Some((50_000, 0))),
+            (0, 0, 0, 0, 0, Some((4_096, 0))),
+            (96, 96, 90_000, 0, 50_000, Some((4_000, 0))),
+            (5_000, 5_000, 55_000, 0, 50_000, Some((50_000, 55_000))),
+            (5_000, 5_000, 55_001, 0, 50_000, None),
+            (54_999, 54_999, 55_000, 55_000, 0, Some((1, 55_000))),
+            (0, 4_096, 0, 0, 4_095, None),
+        ] {
+            let grant = Grant::new(received, begun, needed, reserved, left).map(|it| (it.bytes, it.reserved_bytes));
+            assert_eq!(grant, expected, "{received} of {needed}, with {left} left");
+        }
+    }
+}

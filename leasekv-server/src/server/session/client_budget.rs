@@ -1,0 +1,122 @@
+//! The one budget for all memory that clients make the server hold.
+//!
+//! No fixed size is both safe beside many keys and generous beside few. So the budget follows the measured process: **clients
+//! may hold half of what the keys could still take without them.** The other half remains for the copies that requests and
+//! replies make on their way, for the kernel's socket buffers, and for the keys. The budget stays the same when clients take or
+//! release memory, so it is computed only twice in a turn.
+//!
+//! | what is held | where it is added | when the budget is used up |
+//! | --- | --- | --- |
+//! | incomplete requests and transactions | the event loop's `intake` | the client waits, but one at a time may finish |
+//! | replies | `admission`, and the member's `paused` | requests with long replies wait |
+//! | published messages, invalidations, `MONITOR` | `commands::channels::PushBudget` | receivers above an equal share are closed |
+//! | subscriptions | `commands::channels` | a new one gets `OOM` |
+//! | tracked keys | the member's `tracking` | the oldest are invalidated |
+//! | unsent bytes in the kernel | `TCP_NOTSENT_LOWAT` | they stay in the server, and count as replies |
+//!
+//! Requests, replies and tracked keys each keep a quarter of the budget, however much the others hold. Otherwise
+//! subscriptions, which never drain, would stop all replies. `--max-buffers` also limits each of the three.
+
+use super::connections::BufferUsage;
+use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
+
+/// Linux lets a socket's send buffer grow to this size by default.
+const USUAL_UNSENT_BYTES: usize = 4 << 20;
+const MIN_UNSENT_BYTES: usize = 16 << 10;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientBudget {
+    pub bytes: usize,
+    /// The memory of the member's table of tracked keys.
+    tracked_bytes: usize,
+}
+
+impl ClientBudget {
+    /// The budget of a process that is not measured.
+    pub(crate) const UNLIMITED: ClientBudget = ClientBudget { bytes: usize::MAX / 2, tracked_bytes: 0 };
+
+    /// `room` is what the process has left until data can no longer be added.
+    pub(crate) fn new(room: isize, usage: BufferUsage, tracked_bytes: usize) -> ClientBudget {
+        let held = usage.bytes() - usage.promised + tracked_bytes;
+        ClientBudget { bytes: (held.saturating_add_signed(room) / 2).max(ALWAYS_ALLOWED_BYTES), tracked_bytes }
+    }
+
+    fn beside(self, others_bytes: usize) -> usize {
+        self.bytes.saturating_sub(others_bytes).max(self.bytes / 4)
+    }
+
+    pub(crate) fn for_requests(self, usage: BufferUsage) -> usize {
+        self.beside(usage.replies + self.tracked_bytes)
+    }
+
+    pub(crate) fn for_replies(self, usage: BufferUsage) -> usize {
+        self.beside(usage.requests + self.tracked_bytes)
+    }
+
+    pub(crate) fn for_tracking(self, usage: BufferUsage) -> usize {
+        self.beside(usage.bytes())
+    }
+
+    /// The unsent bytes that the kernel may hold for each of `clients`, which together get an eighth of the budget. It is a
+    /// power of two, so that it rarely changes.
+    pub(crate) fn unsent_bytes(self, clients: usize) -> UnsentBytes {
+        let bytes = (self.bytes / 8 / clients.max(1)).clamp(MIN_UNSENT_BYTES, USUAL_UNSENT_BYTES);
+        UnsentBytes(1 << bytes.ilog2())
+    }
+}
+
+/// A limit for the bytes that a socket has accepted, but not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct UnsentBytes(u32);
+
+impl UnsentBytes {
+    pub(crate) const USUAL: UnsentBytes = UnsentBytes(USUAL_UNSENT_BYTES as u32);
+
+    /// The value for `TCP_NOTSENT_LOWAT`, where 0 selects the system's setting.
+    pub(crate) fn option_value(self) -> u32 {
+        if self == UnsentBytes::USUAL { 0 } else { self.0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn usage(requests_mib: usize, replies_mib: usize, promised_mib: usize) -> BufferUsage {
+        BufferUsage { requests: requests_mib * MIB, replies: replies_mib * MIB, promised: promised_mib * MIB }
+    }
+
+    #[test]
+    fn clients_may_hold_half_of_the_room_that_there_is_without_them_and_always_8_mib() {
+        for (room_mib, usage, tracked_mib, budget_mib) in [
+            (200, usage(0, 0, 0), 0, 100),
+            (140, usage(10, 20, 0), 30, 100),
+            (200, usage(10, 20, 30), 0, 100),
+            (17, usage(0, 0, 0), 0, 8),
+            (-40, usage(30, 0, 0), 0, 8),
+        ] {
+            assert_eq!(
+                ClientBudget::new(room_mib << 20, usage, tracked_mib * MIB).bytes / MIB,
+                budget_mib,
+                "{usage:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_kind_gets_what_the_others_leave_and_at_least_a_quarter() {
+        let budget = ClientBudget { bytes: 100 * MIB, tracked_bytes: 5 * MIB };
+        let parts = |usage| [budget.for_requests(usage), budget.for_replies(usage), budget.for_tracking(usage)];
+        assert_eq!(parts(usage(10, 20, 0)), [75, 85, 70].map(|mib| mib * MIB));
+        assert_eq!(parts(usage(95, 0, 0)), [95, 25, 25].map(|mib| mib * MIB));
+    }
+
+    #[test]
+    fn the_sockets_share_an_eighth_of_the_budget() {
+        let budget = ClientBudget { bytes: 256 * MIB, tracked_bytes: 0 };
+        let values = [0, 8, 9, 100, 10_000].map(|clients| budget.unsent_bytes(clients).option_value());
+        assert_eq!(values, [0, 0, 2 << 20, 256 << 10, 16 << 10]);
+    }
+}
