@@ -53,7 +53,7 @@ fn has_login(text: &str) -> bool {
 }
 
 /// Whether a text announces a secret, as `password=`, `"pwd":`, `requirepass `, `-a `, an ACL's ` >` and PEM do.
-pub(crate) fn names_password(text: &str) -> bool {
+fn names_password(text: &str) -> bool {
     let text = format!(" {}", text.to_lowercase());
     let mut rests = PASSWORD_NAMES.iter().flat_map(|name| text.split(name).skip(1));
     rests.any(|rest| ["=", " =", ": ", "\":", "':"].iter().any(|sign| rest.starts_with(sign)))

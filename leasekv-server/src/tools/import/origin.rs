@@ -10,6 +10,7 @@ use rustls::ClientConfig;
 use super::options::Options;
 use super::selection::Selection;
 use super::url::Url;
+use crate::redaction::{shown, shown_password_file};
 use crate::server::config::password::white_space_warning;
 use crate::server::process::{logging, tls};
 use leasekv::text;
@@ -42,8 +43,8 @@ impl Origin {
             };
         }
         if !source.contains("://") {
-            let shown = if source.contains('@') { "the source" } else { source };
-            return Err(format!("{shown}: there is no such file, and a URL must begin with redis:// or rediss://"));
+            let source = shown(source);
+            return Err(format!("{source}: there is no such file, and a URL must begin with redis:// or rediss://"));
         }
         let [password_file, trusted, chain, key] =
             [&options.source_password_file, &options.source_ca, &options.source_cert, &options.source_key]
@@ -52,7 +53,7 @@ impl Origin {
             Some(file) => {
                 let bytes = std::fs::read(file).map_err(|error| error.to_string());
                 let line = bytes.and_then(|bytes| Ok(text::decode(&bytes)?.trim_end_matches(['\r', '\n']).into()));
-                Some(line.map_err(|error| format!("--source-password-file {}: {error}", file.display()))?)
+                Some(line.map_err(|error| format!("--source-password-file {}: {error}", shown_password_file(file)))?)
             }
             None => std::env::var_os(PASSWORD_VARIABLE).map(OsStringExt::into_vec).map(|mut bytes| {
                 while bytes.pop_if(|last| matches!(last, b'\r' | b'\n')).is_some() {}
@@ -62,8 +63,8 @@ impl Origin {
         let password = password.filter(|it: &Vec<u8>| !it.is_empty());
         let origin = password_file.map(|file| format!("--source-password-file {}", file.display()));
         let origin = text::printable(origin.as_deref().unwrap_or(PASSWORD_VARIABLE));
-        let shown = password.as_deref().map(String::from_utf8_lossy);
-        if let Some(warning) = shown.and_then(|it| white_space_warning(&origin, 1, &it)) {
+        let decoded = password.as_deref().map(String::from_utf8_lossy);
+        if let Some(warning) = decoded.and_then(|it| white_space_warning(&origin, 1, &it)) {
             logging::write(format!("leasekv-server: {warning}\n").as_bytes());
         }
         let url = Url::parse(source, password)?;
@@ -104,6 +105,9 @@ mod tests {
             ("-", "exclude=a", "--exclude works only with a URL"),
             ("-", "source-ca=a", "--source-ca works only with a URL"),
             ("u:secret@h", "", "no such file & !secret"),
+            ("h:6379,password=secret", "", "no such file & !secret"),
+            ("redis://h:6379,password=a@secret", "", "cannot have parameters & !secret"),
+            ("redis://h", "source-password-file=secret", "No such file & !secret"),
             ("redis://h", "follow exclude=a", "Ok(true)"),
             ("redis://h", "existing=keep", "works only with a backup"),
             ("redis://h", "source-ca=a", "need a URL with rediss://"),

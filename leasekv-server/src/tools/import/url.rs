@@ -50,7 +50,10 @@ impl Url {
             None if login.is_empty() || password.is_some() => (decoded(login), password),
             None => (Vec::new(), Some(decoded(login))),
         };
-        if rest.contains(['?', '#']) {
+        // In `HOST:PORT,password=a@b`, the end of the password would pass for the host, which messages name.
+        let has_parameter =
+            login.to_lowercase().split([',', ';', '?', '&']).skip(1).any(|it| it.starts_with("password="));
+        if has_parameter || rest.contains(['?', '#']) {
             return Err("the source's URL cannot have parameters; `import --help` lists the options for TLS");
         }
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
