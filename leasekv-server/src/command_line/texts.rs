@@ -26,7 +26,8 @@ Durations and sizes:
 
 Times:
   2030-01-31T14:05:00Z, '2030-01-31 15:05 +01:00', '14:05 UTC', '15:05 local',
-  '15:05 Europe/Berlin', '10 minutes ago', now. A plain number is an index.
+  '15:05 Europe/Berlin', '10 minutes ago', @1896098700.25, now.
+  A plain number, such as 1042 or 1042.3, is an index as --list-writes shows it.
 
 Config file:
   One option per line, without the dashes: listen = 127.0.0.1:7001
@@ -103,5 +104,5 @@ Environment:
 Exit status:
   0 all keys were imported
   1 the import was refused or interrupted, some keys could not be copied,
-    or the source and the cluster differ
+    a restore without options has kept a client's key, or the source and the cluster differ
   2 an option or a file cannot be used";

@@ -87,7 +87,7 @@ fn remove_copies(
     report: &Report,
 ) -> Result<(), Error> {
     let all = keys.iter().map(|(database, key)| Fingerprint::of(*database, key));
-    let foreign = ownership::foreign(writer.target_after_batch()?, all.collect(), None)?;
+    let foreign = ownership::foreign(writer.target_after_batch()?, all.collect())?;
     for (database, key) in keys.iter().filter(|(database, key)| !foreign.contains(&Fingerprint::of(*database, key))) {
         report.removed(*database, key, selection.excludes(key));
         writer.write(*database, key, &[b"DEL", key])?;

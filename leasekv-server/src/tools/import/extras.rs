@@ -3,7 +3,7 @@
 
 use super::connection::Value;
 use super::error::Error;
-use super::report::MAX_SHOWN_BYTES;
+use super::report::{MAX_SHOWN_BYTES, Report};
 use super::writer::Writer;
 use crate::redis::keyspace::events::SETTING_NAME;
 
@@ -19,6 +19,16 @@ pub(super) fn is_extra(words: &[&[u8]]) -> bool {
 pub(super) fn describe_library(text: &[u8]) -> String {
     let first_line = text.iter().take(MAX_SHOWN_BYTES).take_while(|byte| **byte != b'\n').count();
     format!("the library \"{}\"", text[..first_line].escape_ascii())
+}
+
+/// Names the target's setting for notifications, if a client has set another one than the backup's `letters`.
+pub(super) fn report_other_setting(writer: &mut Writer, letters: &[u8], report: &Report) -> Result<(), Error> {
+    let reply = writer.target_after_batch()?.ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
+    if let Some(own) = reply.field(SETTING_NAME).map(Value::bytes).filter(|own| !own.is_empty() && *own != letters) {
+        let (own, letters) = (own.escape_ascii(), letters.escape_ascii());
+        report.print_line(&format!("replaced: the target's {SETTING_NAME} {own}, with the backup's {letters}"));
+    }
+    Ok(())
 }
 
 /// Sends a request for which [`is_extra`] holds, after all earlier writes. The request is idempotent, so it is simply

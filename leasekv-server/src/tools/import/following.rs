@@ -217,7 +217,7 @@ impl Follower<'_, '_> {
     /// kept and reported instead if another client has written it to the target, or if the source may have evicted it.
     fn remove_copies(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
         let all = keys.iter().map(|(database, name)| Fingerprint::of(*database, name));
-        let foreign = ownership::foreign(self.mirror.writer.target_after_batch()?, all.collect(), None)?;
+        let foreign = ownership::foreign(self.mirror.writer.target_after_batch()?, all.collect())?;
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
         for group in keys.chunk_by(|a, b| a.0 == b.0) {
             let into = group[0].0;

@@ -138,8 +138,7 @@ fn copies_of_earlier_runs(writer: &mut Writer) -> Result<CodeByName, Error> {
     let Listed::All(mut present) = list(target, &[])? else {
         return Ok(CodeByName::new());
     };
-    let foreign =
-        ownership::foreign(target, present.values().map(|text| Fingerprint::of_library(text)).collect(), None)?;
+    let foreign = ownership::foreign(target, present.values().map(|text| Fingerprint::of_library(text)).collect())?;
     present.retain(|_, text| !foreign.contains(&Fingerprint::of_library(text)));
     Ok(present)
 }
@@ -159,7 +158,7 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
     match error.strip_prefix("ERR Library '").and_then(|rest| rest.strip_suffix("' already exists")) {
         Some(name) => match list(writer.target_after_batch()?, &[b"LIBRARYNAME", name.as_bytes()])? {
             Listed::All(present) if present.values().any(|it| it == text) => {}
-            _ => report.print_line(&format!("kept: the target's library {name}, which differs from the backup's")),
+            _ => report.existing_library(name),
         },
         None => report.lose_library(&what, &error),
     }

@@ -39,7 +39,7 @@
 //! | `compatibility` | warns of settings and commands that the target lacks |
 //! | `ownership` | distinguishes the keys of an unfinished import from those of other clients |
 //! | `open_value` | whether the value of a backup that is being written is complete; no I/O |
-//! | `staging` | restores each key atomically into a cluster that is in use; no I/O |
+//! | `staging` | restores each key of a backup atomically, and overwrites no client's key; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `surplus_fields` | looks for fields that only the target has |
 //! | `comparing` | compares both sides |
@@ -179,7 +179,7 @@ fn transfer<'a>(
         report.leave_out(&omission);
     }
     let may_omit_keys = !other_databases.is_empty() || selection.has_patterns() && source.keys_at_start != Some(0);
-    let mut writer = Writer::begin(destination, origin.name(), selection, None, report)?;
+    let mut writer = Writer::begin(destination, origin.name(), selection, false, report)?;
     // If the source shows the marker that we have just written, it is the target itself. That is allowed only for
     // copying one database into another.
     let keeps_numbers = selection.into.is_none() || selection.into == selection.database;

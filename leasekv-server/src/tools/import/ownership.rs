@@ -5,10 +5,6 @@
 //! writes in transactions, called *batches*. Each batch appends an 8-byte *fingerprint* of each key that it creates to
 //! the *marker*, the list key [`MARKER`] in the target. Keys and fingerprints are written atomically, so the list is
 //! complete whenever the import is interrupted. A key whose fingerprint is not in the list is *foreign*.
-//!
-//! The restore of a backup stores no fingerprints, because the file lists the keys in a fixed order. Each batch appends
-//! only a *position*: the number of the backup's requests that were at least partly written. The fingerprints can be
-//! recomputed by reading the file up to that position. This saves memory in the target.
 
 use std::collections::HashSet;
 use std::hash::Hasher;
@@ -25,8 +21,6 @@ use super::target::Target;
 
 /// The first byte of an element with fingerprints. It distinguishes such an element from the marker's other elements.
 const TAG: u8 = b'#';
-/// The first byte of an element with a position.
-const POSITION_TAG: &str = "@";
 /// The most fingerprints in one element.
 const MAX_PER_ELEMENT: usize = 4_096;
 const ELEMENTS_PER_READ: usize = 128;
@@ -52,17 +46,6 @@ impl Fingerprint {
     }
 }
 
-/// A source that yields the same requests in the same order in every run, that is, a backup.
-pub(super) trait Listing {
-    /// Visits the key of each request up to `position`.
-    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), Error>;
-}
-
-/// Encodes a position as an element of the marker.
-pub(super) fn position_element(position: u64) -> Vec<u8> {
-    format!("{POSITION_TAG}{position}").into()
-}
-
 /// Packs fingerprints into elements of the marker, each of about `max_bytes` at most.
 pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u8>> {
     all.sort_unstable();
@@ -72,7 +55,7 @@ pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u
 }
 
 /// Reads some of the marker's elements, beginning with the one at `from`. The result is empty at the marker's end.
-fn read_elements(target: &mut Target, from: usize) -> Result<Vec<Value>, Error> {
+pub(super) fn read_elements(target: &mut Target, from: usize) -> Result<Vec<Value>, Error> {
     let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
     let request = [b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()];
     match target.ask_one(target.dialer.marker_database, &request)? {
@@ -104,13 +87,9 @@ pub(super) fn unpaired(target: &mut Target) -> Result<HashSet<Fingerprint>, Erro
     }
 }
 
-/// Returns those of `keys` that the import has not written. `listing` is the backup, if one is restored.
-pub(super) fn foreign(
-    target: &mut Target,
-    mut keys: HashSet<Fingerprint>,
-    listing: Option<&dyn Listing>,
-) -> Result<HashSet<Fingerprint>, Error> {
-    let (mut from, mut position) = (0, 0);
+/// Returns those of `keys` that the import has not written.
+pub(super) fn foreign(target: &mut Target, mut keys: HashSet<Fingerprint>) -> Result<HashSet<Fingerprint>, Error> {
+    let mut from = 0;
     while !keys.is_empty() {
         let elements = read_elements(target, from)?;
         if elements.is_empty() {
@@ -119,39 +98,27 @@ pub(super) fn foreign(
         for key in fingerprints(&elements) {
             keys.remove(&key);
         }
-        let texts = elements.iter().filter_map(|it| str::from_utf8(it.bytes()).ok());
-        position = texts.filter_map(|it| it.strip_prefix(POSITION_TAG)?.parse().ok()).fold(position, u64::max);
         from += elements.len();
-    }
-    if let Some(listing) = listing.filter(|_| position > 0 && !keys.is_empty()) {
-        listing.list(position, &mut |key| {
-            keys.remove(&key);
-        })?;
     }
     Ok(keys)
 }
 
 /// Fails if the databases in `scope` have keys that the import has not written, and prints up to [`MAX_NAMED`] of them.
-pub(super) fn check(
-    target: &mut Target,
-    scope: Range<usize>,
-    listing: Option<&dyn Listing>,
-    report: &Report,
-) -> Result<(), Error> {
+pub(super) fn check(target: &mut Target, scope: Range<usize>, report: &Report) -> Result<(), Error> {
     report.begin("recognized", Some(target.count(scope.clone())?));
     let (mut unchecked, mut found) = (HashSet::new(), HashSet::new());
     for_each_key(target, scope.clone(), |target, database, key| {
         report.advance(1, 0);
         unchecked.insert(Fingerprint::of(database, key));
         if unchecked.len() >= MAX_CHECKED {
-            found = foreign(target, std::mem::take(&mut unchecked), listing)?;
+            found = foreign(target, std::mem::take(&mut unchecked))?;
         }
         Ok(found.is_empty())
     })?;
     // The scan stops early once it has found foreign keys. Their number is then only a lower bound.
     let is_complete = found.is_empty();
     if is_complete {
-        found = foreign(target, unchecked, listing)?;
+        found = foreign(target, unchecked)?;
     }
     if found.is_empty() {
         report.end();

@@ -1,11 +1,11 @@
 //! Restores a [backup](crate::server::backup), which is a file of Redis requests, into a cluster (the *target*).
 //!
 //! The file is read twice. The first pass verifies all of it, so that a damaged backup writes nothing. The second pass
-//! sends its requests to the [`Writer`]. With `--database`, `--match` or `--existing`, the target may be in use. The
-//! keys are then restored through [`staging`], which builds each value in a temporary key and renames it.
+//! sends its requests to the [`Writer`]. Clients may write meanwhile, so the keys are restored through [`staging`],
+//! which builds each value in a temporary key and renames it.
 //!
-//! Besides keys, a backup has [`extras`]: scripts, function libraries and the setting for keyspace notifications. With
-//! those options, the scripts and the setting are left out. Libraries that the target lacks are still loaded if only
+//! Besides keys, a backup has [`extras`]: scripts, function libraries and the setting for keyspace notifications. The
+//! scripts and the setting are restored only without options. Libraries that the target lacks are also loaded if only
 //! `--existing` is given.
 
 use std::fs::File;
@@ -13,9 +13,9 @@ use std::io::{self, BufReader, Seek};
 
 use super::error::Error;
 use super::open_value::OpenValue;
-use super::ownership::{Fingerprint, Listing};
+use super::ownership::Fingerprint;
 use super::report::{Report, counted};
-use super::selection::{NOTHING_SELECTED, Selection};
+use super::selection::{Existing, NOTHING_SELECTED, Selection};
 use super::target::{Destination, Target, require_log_version};
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
@@ -26,6 +26,15 @@ use crate::server::backup::seal::number;
 
 /// The most passes over a backup in one run. A further pass repeats the values whose replies were lost.
 const MAX_PASSES: usize = 5;
+/// How a restore without options ends if it has kept keys or libraries.
+const KEPT_ADVICE: &str = "\
+The backup's copy of what is named as `kept` is not restored, because a client has written that meanwhile. Even an idle \
+worker's empty stream counts, or a counter that has begun again. All else is restored. For each such key, add one of these \
+to the command:
+  to replace it, and lose what clients have written:  --database N --match KEY --existing replace
+  to merge it, from a copy in the empty database M:   --database N --match KEY --into M
+KEY is a pattern, so escape any of *?[\\ in a name with a backslash. To replace a library, send FUNCTION DELETE NAME, and \
+add --existing keep. See backup.md in the manual";
 
 /// An open backup. It is a regular file, so it can be read twice.
 #[derive(Debug)]
@@ -56,12 +65,18 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
             format!("the backup has entries that XNACK has released, but the target {problem}. Nothing was imported")
         })?;
     }
-    let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
+    let mut writer = Writer::begin(destination, backup.name(), selection, true, &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;
         writer.finish().map(|()| summary)
     });
-    restored.map_err(|error: Error| error.unfinished(selection))
+    let summary = restored.map_err(|error: Error| error.unfinished(selection))?;
+    // The marker is gone by now, so that the commands in the advice are accepted.
+    let has_kept = writer.staging().has_kept_keys() || report.has_existing_library();
+    match has_kept && selection.has_no_option_but_exclude() {
+        true => Err(format!("{summary}{KEPT_ADVICE}").into()),
+        false => Ok(summary),
+    }
 }
 
 /// A backup that was checked.
@@ -73,8 +88,6 @@ struct Backup<'a> {
     selection: &'a Selection,
     /// The number of its keys that are selected.
     selected: u64,
-    /// Whether the requests for some key are not consecutive, which rules out staging. `--dump` writes no such file.
-    is_scattered: bool,
     /// Whether a selected stream has entries that `XNACK` has released.
     has_released_entries: bool,
 }
@@ -101,13 +114,11 @@ impl Request<'_> {
         matches!(self.words[0], b"SET" | b"DEL")
     }
 
-    /// Whether the request is restored. Without options, all requests are. With `--database`, `--match` or
-    /// `--existing`, the extras are left out. So are the marker and the temporary keys of an import, which a backup
-    /// contains if it was made during that import.
+    /// Whether the request belongs to a key that is restored. The marker and the temporary keys of an import are not,
+    /// which a backup contains if it was made during that import.
     fn is_selected(&self, selection: &Selection) -> bool {
         let is_wanted = selection.database.is_none_or(|only| only == self.database) && selection.matches(self.key);
-        selection.has_no_option_but_exclude()
-            || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
+        is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
     }
 
     fn write(self, writer: &mut Writer) -> Result<(), Error> {
@@ -120,40 +131,8 @@ impl Request<'_> {
             [b"HPEXPIREAT", _, time, _, _, ref names @ ..] => {
                 writer.expire_fields(database, key, names, FieldExpiry::Unix(time))
             }
-            _ if extras::is_extra(words) => extras::restore(writer, words),
             _ => writer.write(database, key, words),
         }
-    }
-}
-
-/// Counts the keys that have already expired when they are restored. This includes hashes whose fields have all
-/// expired.
-#[derive(Default)]
-struct Expired {
-    keys: u64,
-    /// The number of the current key's fields that have not expired.
-    fields: usize,
-    /// Whether the current key is already counted as expired.
-    is_counted: bool,
-}
-
-impl Expired {
-    /// Processes a request that is sent at the Unix time `now_ms`.
-    fn add(&mut self, words: &[&[u8]], now_ms: impl Fn() -> i64) {
-        let is_past =
-            |time| str::from_utf8(time).ok().and_then(|it| it.parse().ok()).is_some_and(|ms: i64| ms <= now_ms());
-        let mut is_gone = false;
-        match *words {
-            [b"SET" | b"DEL", ..] => (self.fields, self.is_counted) = (0, false),
-            [b"HSET", _, ref rest @ ..] => self.fields += rest.len() / 2,
-            [b"HPEXPIREAT", _, time, _, _, ref names @ ..] if is_past(time) => {
-                self.fields = self.fields.saturating_sub(names.len());
-                is_gone = self.fields == 0;
-            }
-            [b"PEXPIREAT", _, time] => is_gone = is_past(time),
-            _ => {}
-        }
-        self.keys += u64::from(is_gone && !std::mem::replace(&mut self.is_counted, true));
     }
 }
 
@@ -169,7 +148,7 @@ impl<'a> Backup<'a> {
         let (mut last, mut is_scattered, mut has_released_entries) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
-                // Note whether the backup has extras that would be left out if it is restored through staging.
+                // Note whether the backup has extras that any option leaves out.
                 has_extras |= request.words[0] != b"FUNCTION" || !selection.has_no_database_or_match();
             } else {
                 // Staging builds one key at a time, so all requests for a key must be consecutive.
@@ -186,9 +165,9 @@ impl<'a> Backup<'a> {
         });
         let contents = contents.map_err(|error| format!("{}. Nothing was imported", error.problem))?;
         report.end();
-        if is_scattered && !selection.has_no_option_but_exclude() {
+        if is_scattered {
             let flaw = Flaw::Foreign("the requests for a key do not follow each other, beginning with SET or DEL");
-            return Err(format!("{shown}: {flaw}. Nothing was imported").into());
+            return Err(format!("{shown}: {flaw}. Nothing was imported. Send such a file with redis-cli --pipe").into());
         }
         if !contents.is_sealed {
             report.print_line(&format!("warning: {shown}: {}", Flaw::Unsealed { keys: contents.keys }));
@@ -203,7 +182,7 @@ impl<'a> Backup<'a> {
         if selected == 0 && contents.keys > 0 && !selection.has_no_database_or_match() {
             return Err(NOTHING_SELECTED.into());
         }
-        Ok(Backup { file, shown, contents, selection, selected, is_scattered, has_released_entries })
+        Ok(Backup { file, shown, contents, selection, selected, has_released_entries })
     }
 
     /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted
@@ -216,59 +195,45 @@ impl<'a> Backup<'a> {
         ))
     }
 
-    /// Writes the selected keys, and returns a summary. This is safe to repeat after an interruption, because the first
-    /// request for each key (`SET` or `DEL`) discards its earlier value.
+    /// Writes the selected keys that no earlier run has restored, and returns a summary.
     fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
         for _ in 0..MAX_PASSES {
-            let expired = self.write_pending_keys(writer, report)?;
-            let Some(staging) = writer.staging() else {
-                if !self.is_scattered {
-                    writer.record_missing_keys(self.selected)?;
-                }
-                let keys = counted(self.contents.keys.saturating_sub(expired), "key");
-                return Ok(match expired {
-                    0 => format!("restored {keys}\n"),
-                    _ => format!("restored {keys}; {} had expired\n", counted(expired, "key")),
-                });
-            };
-            if !std::mem::take(&mut staging.needs_another_pass) {
-                return Ok(staging.summary(self.selected));
+            self.write_pending_keys(writer, report)?;
+            if std::mem::take(&mut writer.staging().needs_another_pass) {
+                continue;
             }
+            match (writer.staging().unknown(self.selected), self.selection.existing) {
+                (0, _) | (_, Some(Existing::Replace)) => {}
+                (_, None) => writer.name_kept_keys()?,
+                (keys, Some(Existing::Keep)) => report.print_line(&format!(
+                    "warning: because of an interruption, {} may have been kept without being named here",
+                    counted(keys, "key")
+                )),
+            }
+            return Ok(writer.staging().summary(self.selected));
         }
         Err("the connection to the target keeps breaking while large values are being written".into())
     }
 
-    /// Makes one pass over the backup. With staging, it skips the keys that an earlier pass or run has restored.
-    /// Returns how many of the written keys had expired.
-    fn write_pending_keys(&self, writer: &mut Writer, report: &Report) -> Result<u64, Error> {
+    /// Makes one pass over the backup. It skips the keys that an earlier pass or run has restored.
+    fn write_pending_keys(&self, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         report.begin("copied", Some(self.selected));
-        let (mut number, mut is_pending, mut expired) = (0, true, Expired::default());
+        let (mut number, mut is_pending) = (0, true);
         let contents = read(&self.file, &self.shown, &Report::new(), |mut request| {
             if !request.is_selected(self.selection) {
-                return match *request.words {
-                    [b"FUNCTION", .., text] if self.selection.has_no_database_or_match() => {
-                        libraries::load_if_missing(text, writer, report)
-                    }
-                    _ => Ok(()),
-                };
+                return self.restore_extra(request.words, writer, report);
             }
             request.database = self.selection.into.unwrap_or(request.database);
             if request.is_first() {
                 number += 1;
                 report.advance(1, 0);
                 let Request { database, key, .. } = request;
-                is_pending = writer.staging().is_none_or(|it| it.is_pending(number, Fingerprint::of(database, key)));
+                is_pending = writer.staging().is_pending(number, Fingerprint::of(database, key));
                 if is_pending {
                     writer.begin_value(OpenValue::new(database, key, number, self.contents.is_sealed))?;
                 }
             }
-            // With staging, extras get here only if an earlier run without options has restored them.
-            if !is_pending || extras::is_extra(request.words) && writer.staging().is_some() {
-                return Ok(());
-            }
-            writer.advance();
-            expired.add(request.words, || writer.target_ms());
-            request.write(writer)
+            if is_pending { request.write(writer) } else { Ok(()) }
         })?;
         if contents != self.contents {
             return Err(format!("{}: it has changed during the import", self.shown).into());
@@ -277,21 +242,22 @@ impl<'a> Backup<'a> {
         writer.end_staging(self.selection.scope());
         writer.drain()?;
         report.end();
-        Ok(expired.keys)
+        Ok(())
     }
-}
 
-impl Listing for Backup<'_> {
-    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), Error> {
-        let mut count = 0;
-        let listed = read(&self.file, &self.shown, &Report::new(), |request| {
-            count += 1;
-            if count <= position && !extras::is_extra(request.words) {
-                visit(Fingerprint::of(request.database, request.key));
+    /// Sends a request if it is one of the [`extras`], and the options include it.
+    fn restore_extra(&self, words: &[&[u8]], writer: &mut Writer, report: &Report) -> Result<(), Error> {
+        match *words {
+            [b"FUNCTION", .., text] if self.selection.has_no_database_or_match() => {
+                libraries::load_if_missing(text, writer, report)
             }
-            Ok(())
-        });
-        listed.map(drop)
+            _ if !extras::is_extra(words) || !self.selection.has_no_option_but_exclude() => Ok(()),
+            [b"CONFIG", .., letters] => {
+                extras::report_other_setting(writer, letters, report)?;
+                extras::restore(writer, words)
+            }
+            _ => extras::restore(writer, words),
+        }
     }
 }
 

@@ -1,7 +1,8 @@
-//! Restores the keys of a backup into a cluster that is in use. No I/O.
+//! Restores the keys of a backup. The cluster may always be in use, even if it was empty at the start, because
+//! applications reconnect by themselves. No I/O.
 //!
 //! A large value takes several requests, and clients must not see it half written. So each value is built in a
-//! temporary key, which is then renamed. With `--existing keep` the rename is a `RENAMENX`, so it never overwrites a
+//! temporary key, which is then renamed. Without `--existing replace` the rename is a `RENAMENX`, so it never overwrites a
 //! key, even one that a client has created a moment before.
 //!
 //! Only a [complete](super::open_value) value is renamed.
@@ -16,6 +17,10 @@
 //!   So a key is *missing* if the marker has its fingerprint an odd number of times.
 //!
 //! A later run restores the missing keys, and those that are not finished.
+//!
+//! Without `--existing`, the operator expects every key of the backup, and must learn of each one that was *kept*
+//! instead. The reply to `RENAMENX` shows that, but a failover or `kill -9` can lose it. So such a batch begins with
+//! [`NOTE_EXISTING`], which appends the names to the marker in the same transaction.
 
 use std::collections::HashSet;
 use std::hash::Hasher;
@@ -24,12 +29,22 @@ use siphasher::sip::SipHasher13;
 
 use super::connection::Value;
 use super::ownership::Fingerprint;
-use super::report::{DELETED, Report, counted, refused};
+use super::report::{DELETED, MAX_SHOWN_BYTES, Report, counted, refused};
 use super::selection::{Existing, MARKER};
+use crate::server::backup::seal::number;
 use crate::server::outbound::remote::ErrorReply;
 
 /// The number of hexadecimal digits in a [`TemporaryKey`].
 const DIGITS: usize = 16;
+
+/// A script that appends `=DATABASE KEY` to the marker for each of some keys that exists. Its arguments are the database
+/// of the keys, that of the marker, and the keys. It keeps one byte more of a name than a message shows.
+pub(super) const NOTE_EXISTING: &str = "local r=redis.call \
+    local function has(...) r('SELECT',ARGV[1]) return r('EXISTS',...)>0 end \
+    if has(unpack(ARGV,3)) then for i=3,#ARGV do if has(ARGV[i]) then \
+    r('SELECT',ARGV[2]) r('RPUSH',KEYS[1],'='..ARGV[1]..' '..ARGV[i]:sub(1,1001)) end end end";
+/// The most keys for one call of [`NOTE_EXISTING`]. Lua's `unpack` takes up to 8,000.
+pub(super) const MAX_NOTED_KEYS: usize = 4_000;
 
 /// The name of the temporary key. It includes a hash of the source's name, because several imports can run at once.
 #[derive(Clone, Copy)]
@@ -56,7 +71,7 @@ impl TemporaryKey {
 /// The temporary key of a restore, its progress, and the counts for its summary.
 pub(super) struct Staging {
     pub name: TemporaryKey,
-    existing: Existing,
+    existing: Option<Existing>,
     /// The number of finished keys, including those in batches that are not applied yet.
     finished: u64,
     missing: HashSet<Fingerprint>,
@@ -66,6 +81,8 @@ pub(super) struct Staging {
     restored: u64,
     kept: u64,
     expired: u64,
+    /// Without `--existing`: the keys that this run has named as kept.
+    named: HashSet<Fingerprint>,
 }
 
 /// Whether `key` is a marker or a temporary key. A backup contains such keys if it was made during an import.
@@ -78,7 +95,7 @@ pub(super) fn is_internal(key: &[u8]) -> bool {
 }
 
 impl Staging {
-    pub(super) fn new(source: &str, existing: Existing) -> Staging {
+    pub(super) fn new(source: &str, existing: Option<Existing>) -> Staging {
         Staging {
             name: TemporaryKey::of(source),
             existing,
@@ -88,6 +105,7 @@ impl Staging {
             restored: 0,
             kept: 0,
             expired: 0,
+            named: HashSet::new(),
         }
     }
 
@@ -114,7 +132,41 @@ impl Staging {
 
     /// The request that renames the temporary key to `key`.
     pub(super) fn rename<'w>(&'w self, key: &'w [u8]) -> [&'w [u8]; 3] {
-        [if self.existing == Existing::Keep { b"RENAMENX" } else { b"RENAME" }, &self.name.0, key]
+        [if self.existing == Some(Existing::Replace) { b"RENAME" } else { b"RENAMENX" }, &self.name.0, key]
+    }
+
+    /// Whether the marker gets the names of the keys that are kept. With `--existing keep`, those could be all keys.
+    pub(super) fn notes_kept_keys(&self) -> bool {
+        self.existing.is_none()
+    }
+
+    pub(super) fn has_kept_keys(&self) -> bool {
+        self.kept > 0
+    }
+
+    /// Counts and names a key that was kept.
+    fn record_kept(&mut self, database: usize, key: &[u8], report: &Report) {
+        if self.notes_kept_keys() {
+            self.named.insert(Fingerprint::of(database, &key[..key.len().min(MAX_SHOWN_BYTES + 1)]));
+        }
+        self.kept += 1;
+        report.existing(database, key, self.existing.map(|_| self.kept));
+    }
+
+    /// Counts and names the key in an element of the marker, if [`NOTE_EXISTING`] has added that, and no reply has shown it.
+    pub(super) fn record_element(&mut self, element: &[u8], report: &Report) {
+        let mut words = element.strip_prefix(b"=").unwrap_or_default().splitn(2, |byte| *byte == b' ');
+        if let (Some(database), Some(key)) = (words.next().and_then(number), words.next())
+            && !self.named.contains(&Fingerprint::of(database, key))
+        {
+            self.record_kept(database, key, report);
+        }
+    }
+
+    /// How many of the `selected` keys have an unknown result: those of earlier runs, and those in batches whose replies
+    /// were lost with a connection.
+    pub(super) fn unknown(&self, selected: u64) -> u64 {
+        selected.saturating_sub(self.restored + self.kept + self.expired + self.missing.len() as u64)
     }
 
     /// Counts the reply to a rename, and reports the key if the existing one was kept. Returns the reason if the key has
@@ -130,10 +182,7 @@ impl Staging {
             Value::Error(error) if ErrorReply::parse(&error) != ErrorReply::NoSuchKey => return Some(refused(&error)),
             Value::Error(_) if !has_ttl => return Some(DELETED.to_owned()),
             Value::Error(_) => self.expired += u64::from(!report.is_lost(database, key)),
-            Value::Integer(0) => {
-                self.kept += 1;
-                report.existing(database, key, self.kept);
-            }
+            Value::Integer(0) | Value::Null => self.record_kept(database, key, report),
             _ => self.restored += 1,
         }
         None
@@ -146,13 +195,10 @@ impl Staging {
 
     /// The summary of a restore in which all of the `selected` keys are finished, and none is missing.
     pub(super) fn summary(&self, selected: u64) -> String {
-        // The outcome is unknown for the keys of earlier runs, and for batches whose replies were lost with a
-        // connection.
-        let unknown = selected.saturating_sub(self.restored + self.kept + self.expired);
         let others = [
             (self.kept, "kept ", " that the target already had"),
             (self.expired, "", " had expired"),
-            (unknown, "", " had been processed before an interruption"),
+            (self.unknown(selected), "", " had been processed before an interruption"),
         ];
         let others = others.into_iter().filter(|(keys, ..)| *keys > 0);
         let others = others.map(|(keys, before, after)| format!("; {before}{}{after}", counted(keys, "key")));

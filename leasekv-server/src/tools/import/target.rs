@@ -40,8 +40,6 @@ pub(super) struct TargetDialer<'a> {
     has_seen_leader: bool,
     /// The leader's `--max-request`.
     pub max_request_bytes: usize,
-    /// How far the last leader's clock is ahead of ours.
-    pub clock_offset_ms: i64,
     /// The database of the [marker](super::writer), the key that records the progress of an unfinished import.
     pub marker_database: usize,
 }
@@ -122,7 +120,6 @@ impl TargetDialer<'_> {
             self.max_request_bytes = self.max_request_bytes.min(bytes);
         }
         connection.compare_clocks()?;
-        self.clock_offset_ms = connection.clock_offset_ms.unwrap_or(0);
         Ok(connection)
     }
 }
@@ -159,7 +156,6 @@ impl<'a> Target<'a> {
             tls_failures: TlsFailures::default(),
             has_seen_leader: false,
             max_request_bytes: usize::MAX,
-            clock_offset_ms: 0,
             marker_database,
         };
         Link::new(dialer, destination.timeout, report)
@@ -192,7 +188,6 @@ mod tests {
                 tls_failures: TlsFailures::default(),
                 has_seen_leader,
                 max_request_bytes: usize::MAX,
-                clock_offset_ms: 0,
                 marker_database: 0,
             };
             assert_eq!(at.map(|address| matches!(dialer.connect(&address), Err(ConnectionError::Fatal(_)))), expected);

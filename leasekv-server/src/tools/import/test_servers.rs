@@ -181,7 +181,7 @@ impl State {
                 "LRANGE" => return Some(Value::List(marker.iter().skip(words[2].parse().ok()?).cloned().collect())),
                 _ => {}
             }
-        } else if is_queued && words[0] != "SELECT" {
+        } else if is_queued && !["SELECT", "EVAL"].contains(&&*words[0]) {
             self.writes.push(placed.clone());
         }
         let reply = match self.rules.iter_mut().find(|(start, _)| line.starts_with(start) || placed.starts_with(start))

@@ -288,10 +288,20 @@ fn a_backup_is_restored_as_the_options_say() {
     const FIELDS: &str = "DEL h, HSET h f v g w, HPEXPIREAT h 1 FIELDS 1 f";
     const EXTRAS: &str = "SCRIPT LOAD s, FUNCTION LOAD REPLACE text, SET a 1";
     for (requests, target, given, expected) in [
-        (TWO, "", "", "<0: SET a 1, 2: SET b 2> & restored 2 keys\n & !left out"),
+        (TWO, "", "", "<0: SET a 1 NX, 2: SET b 2 NX, 0: DEL NEW & restored 2 keys\n & !left out"),
         (TWO, "2: DBSIZE => :1", "", "<> & --existing keep"),
-        (TWO, "", "database=2", "<2: SET NEW 2, 2: RENAMENX NEW b, 2: DEL NEW> & left out: 1 key of database 0"),
-        (TWO, "", "database=0 into=3", "<3: SET NEW 1, 3: RENAMENX NEW a, 3: DEL NEW> & restored 1 key\n"),
+        (TWO, "", "database=2", "<2: SET b 2 NX, 2: DEL NEW> & left out: 1 key of database 0"),
+        (TWO, "", "database=0 into=3", "<3: SET a 1 NX, 3: DEL NEW> & restored 1 key\n"),
+        (TWO, "0: SET a => nil", "", "kept: \"a\" & failed: restored 1 key; kept 1 key & --into M & !not finished"),
+        (TWO, "0: SET a => nil", "database=0", "kept: \"a\" & !failed"),
+        (TWO, "EVAL => -ERR no", "", "failed: the target refuses the writes"),
+        (
+            TWO,
+            "EXEC => OK then cut then OK",
+            "existing=keep",
+            "2 keys may have been kept without being named & !failed",
+        ),
+        ("SET a 1, APPEND a 2", "", "", "<0: SET NEW 1, 0: APPEND NEW 2, 0: RENAMENX NEW a, "),
         (TWO, "", "match=x", "<> & left out: 1 key of database 2 & failed & select none"),
         (
             TWO,
@@ -308,12 +318,13 @@ fn a_backup_is_restored_as_the_options_say() {
         ("DEL s, XGROUP CREATE s g 0 MKSTREAM", "", "database=0", "0: XGROUP CREATE NEW g 0 MKSTREAM"),
         ("SET leasekv:import 1, SET leasekv:import:0123456789abcdef 1", "", "existing=keep", "restored 0 keys\n"),
         ("SET leasekv:import:a 1, SET leasekv:import:0123456789abcdeg 1", "", "database=0", "restored 2 keys\n"),
-        ("SET a 1, PEXPIREAT a 1, SET b 1, PEXPIREAT b 4000000000000", "", "", "restored 1 key; 1 key had expired\n"),
-        (FIELDS, "", "", "0: HPEXPIREAT h 1 FIELDS 1 f> & restored 1 key\n"),
-        (&format!("{FIELDS}, DEL i, HSET i f v, HPEXPIREAT i 1 FIELDS 1 f, PEXPIREAT i 1"), "", "", "1 key; 1 key had"),
+        ("SET a 1, PEXPIREAT a 1, SET b 1", "RENAMENX => -ERR no such key", "", "restored 1 key; 1 key had expired\n"),
+        (FIELDS, "", "", "0: HPEXPIREAT NEW 1 FIELDS 1 f, 0: RENAMENX NEW h & restored 1 key\n"),
+        (FIELDS, "RENAMENX => -ERR no such key", "", "0 keys; 1 key had expired\n"),
         (FIELDS, "INFO => log_version:7", "", "<> & has not switched to log version 8"),
         ("SET a 1, FLUSHALL x", "", "", "<> & Nothing was imported"),
         ("SET a 1, SET b 1, APPEND a 2", "", "database=0", "<> & do not follow each other"),
+        ("SET a 1, SET b 1, APPEND a 2", "", "", "<> & do not follow each other & redis-cli --pipe"),
         (EXTRAS, "SCRIPT => -ERR no", "", "the target refuses a script"),
         (
             EXTRAS,
@@ -331,8 +342,8 @@ fn a_backup_is_restored_as_the_options_say() {
 fn only_the_same_backup_continues_a_restore() {
     const TWO: &str = "SET a 1, SET b 2";
     for (first, requests, scan, given, expected) in [
-        ("", TWO, "a b", "", "continuing the import & restored 2 keys\n"),
-        ("", TWO, "a c", "", "<> & not written by the import: \"c\" & !\"a\""),
+        ("", TWO, "a b", "", "continuing the import & !SET & 2 keys had been processed & !failed"),
+        ("", TWO, "a c", "", "continuing the import & !SET & !failed"),
         ("", "SET a 1, SET b 3", "", "", "<> & an unfinished import from the backup"),
         (
             "database=0",

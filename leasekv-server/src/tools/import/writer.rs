@@ -18,29 +18,29 @@
 //! import. For that run, the marker holds two more things:
 //!
 //! - The *fingerprints* (hashes) of the [keys that were written](super::ownership), which distinguish them from the
-//!   keys of other clients. With [`Staging`], those of the keys that are missing instead.
+//!   keys of other clients. With [`Staging`], those of the keys that are missing instead, and the names of those
+//!   that were kept.
 //! - *Notes*, which are short texts: the source's [eviction counter](super::eviction), or the progress of a restore.
 //!
 //! Terms:
 //!
 //! - To *give up* a key is to report it as "not carried over" and to ignore further writes to it. The key is then
 //!   *lost*, and the import fails at its end.
-//! - [`Staging`] restores a backup into a cluster that is in use: each value is built in a temporary key and then
-//!   renamed.
-//! - The *import's clock* is [`now_ms`].
+//! - [`Staging`] restores a backup: each value is built in a temporary key and then renamed.
+//! - The *import's clock* is [`now_ms`](super::connection::now_ms).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now_ms};
+use super::connection::{Cause, Connection, ConnectionError, Requests, Value};
 use super::error::Error;
 use super::fields;
 use super::link::{Dialer, Link};
 use super::open_value::{Joined, OpenValue};
-use super::ownership::{self, Fingerprint, Listing};
+use super::ownership::{self, Fingerprint};
 use super::report::{DELETED, Report, counted, refused};
-use super::selection::{Existing, MARKER, Selection};
-use super::staging::Staging;
+use super::selection::{MARKER, Selection};
+use super::staging::{MAX_NOTED_KEYS, NOTE_EXISTING, Staging};
 use super::target::{Destination, Target, no_permission, permitted};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
@@ -97,6 +97,8 @@ pub(super) enum FieldExpiry<'a> {
 /// The requests of one transaction.
 #[derive(Default)]
 struct Batch {
+    /// The calls of [`NOTE_EXISTING`], which run before the `requests`.
+    checks: Requests,
     requests: Requests,
     /// What we need to know about each request, in the same order.
     infos: Vec<RequestInfo>,
@@ -126,7 +128,7 @@ enum Role {
     Write,
     /// The `EXISTS` before a request that continues an [`OpenValue`].
     Probe,
-    /// A [`Staging::rename`].
+    /// A [`Staging::rename`], or the `SET … NX` that takes its place.
     Rename {
         has_ttl: bool,
     },
@@ -164,6 +166,7 @@ impl Batch {
     fn encode(&self, clock_offset_ms: i64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.requests.from(0).len() + 16 * self.infos.len());
         bytes.extend(b"*1\r\n$5\r\nMULTI\r\n");
+        bytes.extend(self.checks.from(0));
         for (index, info) in self.infos.iter().enumerate() {
             let mut request = self.requests.get(index);
             if let Some((offset, time_ms)) = info.time {
@@ -178,15 +181,22 @@ impl Batch {
         bytes
     }
 
-    /// Reads the replies to `MULTI`, the queued requests and `EXEC`. Returns the results in the reply to `EXEC`.
+    /// Reads the replies to `MULTI`, the queued requests and `EXEC`. Returns the results of the `requests`.
     fn receive(&self, connection: &mut Connection) -> Result<Vec<Value>, ConnectionError> {
-        for _ in 0..=self.infos.len() {
+        for _ in 0..=self.checks.len() + self.infos.len() {
             if let Value::Error(error) = connection.reply()? {
                 return Err(refusal(&error));
             }
         }
         match connection.reply()? {
-            Value::List(replies) => Ok(replies),
+            Value::List(mut replies) => {
+                let mut checks = replies.drain(..self.checks.len().min(replies.len()));
+                if let Some(Value::Error(error)) = checks.find(|reply| matches!(reply, Value::Error(_))) {
+                    return Err(refusal(&error));
+                }
+                drop(checks);
+                Ok(replies)
+            }
             Value::Null => {
                 Err(ConnectionError::Transient(Cause::NotReady, format!("another client has changed the key {MARKER}")))
             }
@@ -223,12 +233,6 @@ fn not_empty(keys: u64, selection: &Selection, is_backup: bool) -> String {
          --database N --into M",
         counted(keys, "key")
     )
-}
-
-/// Returns the newest note in the marker.
-fn read_note(target: &mut Target) -> Result<Option<String>, Error> {
-    let first = target.ask_one(target.dialer.marker_database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
-    Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
 }
 
 /// The marks that the batches append to the marker.
@@ -288,12 +292,7 @@ pub(super) struct Writer<'a> {
     sent: Option<Batch>,
     /// Whether this run continues an import that an earlier run began.
     is_continuing: bool,
-    /// How many of the backup's requests were passed to the writer. The marker stores this number instead of
-    /// fingerprints: see [`Listing`]. `None` for an import from a server, and with [`Staging`].
-    position: Option<u64>,
-    /// The keys that were given up while there is a `position`.
-    missing: Vec<Fingerprint>,
-    /// Present if a backup is restored into a cluster that may be in use.
+    /// Present if the source is a backup.
     staging: Option<Staging>,
     /// The value that is being written, if the source is a backup.
     value: Option<OpenValue>,
@@ -309,12 +308,12 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     /// Checks that the import may write to the target, and stores the marker. The selected databases must be empty or
-    /// have an unfinished import from `source`, unless `--existing` is given. `listing` is present for a backup.
+    /// have an unfinished import from `source`, unless `--existing` is given.
     pub(super) fn begin(
         destination: &'a Destination,
         source: String,
         selection: &Selection,
-        listing: Option<&dyn Listing>,
+        is_backup: bool,
         report: &'a Report,
     ) -> Result<Writer<'a>, Error> {
         let database = selection.marker_database();
@@ -331,14 +330,11 @@ impl<'a> Writer<'a> {
                 .into());
             }
             (None, keys) if keys == 0 || selection.existing.is_some() => false,
-            (None, keys) => return Err(not_empty(keys, selection, listing.is_some()).into()),
+            (None, keys) => return Err(not_empty(keys, selection, is_backup).into()),
         };
-        // A restore without options has a note only after `record_missing_keys`.
-        let is_staged = listing.is_some()
-            && (!selection.has_no_option_but_exclude() || is_continuing && read_note(&mut target)?.is_some());
-        let staging = is_staged.then(|| Staging::new(&source, selection.existing.unwrap_or(Existing::Keep)));
-        if is_continuing && staging.is_none() {
-            ownership::check(&mut target, selection.scope(), listing, report)?;
+        let staging = is_backup.then(|| Staging::new(&source, selection.existing));
+        if is_continuing && !is_backup {
+            ownership::check(&mut target, selection.scope(), report)?;
         }
         report.print_line(&format!(
             "{} from {source}",
@@ -350,10 +346,8 @@ impl<'a> Writer<'a> {
             filling: Batch::new(database),
             sent: None,
             is_continuing,
-            position: (listing.is_some() && staging.is_none()).then_some(0),
             staging,
             value: None,
-            missing: Vec::new(),
             batch_requests: if selection.has_no_option_but_exclude() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
             is_rewriting: false,
             refused: None,
@@ -384,8 +378,11 @@ impl<'a> Writer<'a> {
         self.refused.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    pub(super) fn staging(&mut self) -> Option<&mut Staging> {
-        self.staging.as_mut()
+    /// # Panics
+    ///
+    /// If the source is no backup.
+    pub(super) fn staging(&mut self) -> &mut Staging {
+        self.staging.as_mut().expect("the source is a backup")
     }
 
     /// Announces that the next requests write this value of a backup. Ends the previous value.
@@ -393,10 +390,11 @@ impl<'a> Writer<'a> {
         self.end_value().map(|()| self.value = Some(value))
     }
 
-    /// Ends the value that is being written, if any. With [`Staging`], the temporary key is renamed if it is complete.
+    /// Ends the value that is being written, if any. The temporary key is renamed if it is complete.
     pub(super) fn end_value(&mut self) -> Result<(), Error> {
+        let string = self.value.as_mut().and_then(|value| value.joined.take_if(|it| it.command == b"SET"));
         self.write_joined()?;
-        if self.staging.is_some() && self.value.as_ref().is_some_and(OpenValue::needs_replies) {
+        if self.value.as_ref().is_some_and(OpenValue::needs_replies) {
             self.drain()?;
         }
         let (Some(value), Some(staging)) = (self.value.take(), &mut self.staging) else { return Ok(()) };
@@ -406,22 +404,44 @@ impl<'a> Writer<'a> {
         staging.needs_another_pass |= is_in_doubt && !is_lost;
         self.filling.created.extend(staging.set_missing(Fingerprint::of(database, &key), is_lost || is_in_doubt));
         if !is_lost && !is_in_doubt {
-            self.filling.push_as(Role::Rename { has_ttl }, database, &key, &staging.rename(&key));
+            let words = match &string {
+                Some(string) => &[b"SET", &key[..], &string.words[0], b"NX"][..],
+                None => &staging.rename(&key),
+            };
+            self.filling.push_as(Role::Rename { has_ttl }, database, &key, words);
         }
         // End the batch between two values where possible, because a value that spans batches costs a round trip.
         self.send_if_filled_to(75)
     }
 
-    /// Ends a restore without [`Staging`] that has written all its `keys` except some that were given up. The operator
-    /// may let clients use the target now. So this stores the progress as [`Staging`] does, and a later run restores
-    /// only the missing keys, as with `--existing keep`.
-    pub(super) fn record_missing_keys(&mut self, keys: u64) -> Result<(), Error> {
-        if self.missing.is_empty() {
-            return Ok(());
+    /// Adds the calls of [`NOTE_EXISTING`] for the keys that a batch renames. A name that fills a request by itself is
+    /// left out, so only the reply to its rename can show that it was kept.
+    fn add_checks(&self, batch: &mut Batch) {
+        let (script, marker_database) = (NOTE_EXISTING.as_bytes(), self.marker_database().to_string());
+        let renames = Vec::from_iter(batch.infos.iter().filter(|info| matches!(info.role, Role::Rename { .. })));
+        for some in renames.chunk_by(|a, b| a.database == b.database).flat_map(|all| all.chunks(MAX_NOTED_KEYS)) {
+            let database = some[0].database.to_string();
+            let start = [b"EVAL", script, b"1", MARKER.as_bytes(), database.as_bytes(), marker_database.as_bytes()];
+            let keys = some.iter().map(|info| &batch.keys[info.key.clone()]);
+            let keys = Vec::from_iter(keys.filter(|key| word_bytes(key) <= self.bytes_for_elements(script)));
+            let mut rest = &keys[..];
+            while !rest.is_empty() {
+                batch.checks.push(&[&start, self.take_for_one_request(script, &mut rest, 1)].concat());
+            }
         }
-        (self.position, self.filling.created) = (None, std::mem::take(&mut self.missing));
-        self.set_note(Some(keys.to_string()));
-        self.drain()
+    }
+
+    /// Names the kept keys that the marker has, and that no reply has shown to this run.
+    pub(super) fn name_kept_keys(&mut self) -> Result<(), Error> {
+        let (report, mut from) = (self.report, 0);
+        loop {
+            let elements = ownership::read_elements(self.target_after_batch()?, from)?;
+            if elements.is_empty() {
+                return Ok(());
+            }
+            elements.iter().for_each(|element| self.staging().record_element(element.bytes(), report));
+            from += elements.len();
+        }
     }
 
     /// With [`Staging`], deletes the temporary key in each database, in case its last value was not renamed.
@@ -449,14 +469,11 @@ impl<'a> Writer<'a> {
         self.is_continuing
     }
 
-    /// Records that the following writes belong to the next request of the [`Listing`].
-    pub(super) fn advance(&mut self) {
-        self.position = self.position.map(|position| position + 1);
-    }
-
     /// Returns the last note that an earlier run has left.
     pub(super) fn note(&mut self) -> Result<Option<String>, Error> {
-        read_note(self.target_after_batch()?)
+        let database = self.marker_database();
+        let first = self.target_after_batch()?.ask_one(database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
+        Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
     }
 
     /// Adds a note for later runs to the marker, as part of the next batch.
@@ -490,11 +507,6 @@ impl<'a> Writer<'a> {
     /// [`drain`](Self::drain) may not have been sent yet.
     pub(super) fn target_after_batch(&mut self) -> Result<&mut Target<'a>, Error> {
         self.await_batch().map(|()| &mut self.target)
-    }
-
-    /// The Unix time at the target, in milliseconds.
-    pub(super) fn target_ms(&self) -> i64 {
-        now_ms().saturating_add(self.target.dialer.clock_offset_ms)
     }
 
     /// Whether the target accepts a request of this length.
@@ -540,7 +552,7 @@ impl<'a> Writer<'a> {
         words: &[W],
         width: usize,
     ) -> Result<(), Error> {
-        let Some(value) = self.value.as_ref().filter(|value| value.is_sealed && self.staging.is_some()) else {
+        let Some(value) = self.value.as_ref().filter(|value| value.is_sealed) else {
             return self.add_in_parts(database, [command, key], words, width);
         };
         let bytes = words.iter().map(|word| word_bytes(word.as_ref())).sum::<usize>();
@@ -583,6 +595,16 @@ impl<'a> Writer<'a> {
 
     /// Runs `SET` or `APPEND`, in as many requests as it takes.
     pub(super) fn add_string(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), Error> {
+        // Most keys of a backup are short strings, and a rename would double their cost. So such a string is held back. If
+        // no TTL follows, `end_value` writes it with one request.
+        if command == b"SET"
+            && self.staging.as_ref().is_some_and(Staging::notes_kept_keys)
+            && self.fits_mset(database, key, text)
+            && let Some(value) = &mut self.value
+        {
+            value.joined = Some(Joined { command: command.to_vec(), words: vec![text.to_vec()], width: 1, bytes: 0 });
+            return Ok(());
+        }
         let mut parts = text.chunks(self.bytes_for_elements(key));
         self.write(database, key, &[command, key, parts.next().unwrap_or_default()])?;
         parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
@@ -724,9 +746,6 @@ impl<'a> Writer<'a> {
             self.filling.created.extend(staging.set_missing(Fingerprint::of(database, key), true));
             return Ok(());
         }
-        if is_new && self.position.is_some() {
-            self.missing.push(Fingerprint::of(database, key));
-        }
         if !is_new || !may_exist {
             return Ok(());
         }
@@ -745,6 +764,9 @@ impl<'a> Writer<'a> {
         self.set_note(self.staging.as_ref().and_then(Staging::progress_note));
         let database = self.marker_database();
         let mut batch = std::mem::replace(&mut self.filling, Batch::new(database));
+        if self.staging.as_ref().is_some_and(Staging::notes_kept_keys) {
+            self.add_checks(&mut batch);
+        }
         let (key, text) = (MARKER.as_bytes(), self.marks.text(self.marks.number));
         if batch.is_last {
             batch.push(database, key, &[b"DEL", key], None);
@@ -753,11 +775,7 @@ impl<'a> Writer<'a> {
             if self.refused.is_some() {
                 batch.push(database, key, &[b"RPOP", key], None);
             }
-            let elements = match self.position {
-                Some(position) => vec![ownership::position_element(position)],
-                None => ownership::elements(std::mem::take(&mut batch.created), self.bytes_for_elements(key)),
-            };
-            for element in elements {
+            for element in ownership::elements(std::mem::take(&mut batch.created), self.bytes_for_elements(key)) {
                 batch.push(database, key, &[b"RPUSH", key, &element], None);
             }
             batch.push(database, key, &[b"RPUSH", key, text.as_bytes()], None);
@@ -846,7 +864,7 @@ mod tests {
     fn with_writer(max_request: usize, work: impl FnOnce(&mut Writer, &Scripted)) {
         let server = Scripted::new(&format!("CONFIG GET => [client-query-buffer-limit {max_request}]"));
         let (destination, report) = (server.destination(), Report::new());
-        let writer = Writer::begin(&destination, "s".to_owned(), &Selection::default(), None, &report);
+        let writer = Writer::begin(&destination, "s".to_owned(), &Selection::default(), false, &report);
         work(&mut writer.expect("the target is empty"), &server);
     }
 

@@ -91,7 +91,7 @@ fn a_backup_fits_into_the_memory_that_its_keys_had() {
 }
 
 #[test]
-fn a_restore_is_continued_only_among_its_own_keys() {
+fn a_restore_is_continued_once_the_target_has_more_memory() {
     let (source, mut target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-memory", "1500000"]));
     repeat(&mut source.client(0), 30, "r('SET', i, string.rep('x', 100000))");
     let file = file_with(&source.dump(0));
@@ -100,14 +100,7 @@ fn a_restore_is_continued_only_among_its_own_keys() {
     target.terminate(0);
     target.set_options(&[]);
     target.restart(0);
-
-    // The backup has this key, but the restore has not come to it.
-    let key = (1..=30).find(|key| target.submit_with_retries(&["EXISTS", &key.to_string()]) == Value::Integer(0));
-    let key = key.expect("a key is missing");
-    send(&mut target.client(0), &format!("SET {key} ours"));
-    run(&mut import(&path, target.address(0)), 1, &[&format!("by the import: \"{key}\""), "has 1 key that"]);
-    send(&mut target.client(0), &format!("DEL {key}"));
-    run(&mut import(&path, target.address(0)), 0, &["continuing", "restored 30 keys"]);
+    run(&mut import(&path, target.address(0)), 0, &["continuing", "before an interruption"]);
     assert_equal(source.client(0), target.client(0));
 }
 

@@ -11,25 +11,25 @@ use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::proxy::Proxy;
 
-fn file_with(bytes: &[u8]) -> NamedTempFile {
+pub(super) fn file_with(bytes: &[u8]) -> NamedTempFile {
     let mut file = NamedTempFile::new().expect("a file");
     file.write_all(bytes).expect("a file");
     file
 }
 
 /// A backup without a checksum. Its requests are separated by `;`.
-fn file_of(requests: &str) -> NamedTempFile {
+pub(super) fn file_of(requests: &str) -> NamedTempFile {
     file_with(&requests.split(';').flat_map(|it| request(&it.split(' ').collect::<Vec<_>>())).collect::<Vec<_>>())
 }
 
-fn restore(file: &NamedTempFile, at: std::net::SocketAddr, options: &str) -> Command {
+pub(super) fn restore(file: &NamedTempFile, at: std::net::SocketAddr, options: &str) -> Command {
     let mut command = import(&file.path().display().to_string(), at);
     command.args(options.split_whitespace());
     command
 }
 
 /// The keys of a database with the values of strings, such as `a=1 list`.
-fn strings(client: &mut Client, database: usize) -> String {
+pub(super) fn strings(client: &mut Client, database: usize) -> String {
     send(client, &format!("SELECT {database}"));
     let keys = client.submit(&["KEYS", "*"]).into_list();
     let mut all: Vec<String> = keys.iter().map(Value::text).collect();
