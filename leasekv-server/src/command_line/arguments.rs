@@ -11,8 +11,9 @@ use clap::{Arg, ArgAction, ArgGroup, Args, Parser, Subcommand};
 
 use super::texts::{IMPORT_NOTES, MEMBER_NOTES, MEMBER_USAGE, NOTES, STATUS_NOTES, USAGE};
 use crate::launcher::plan;
+use crate::redaction::shown;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
-use crate::server::config::options::{GivenOptions, SERVER_OPTIONS, shown};
+use crate::server::config::options::{GivenOptions, SERVER_OPTIONS};
 use crate::server::config::values::{ADDRESSES, read_address, read_addresses, read_id, read_indices, read_seconds};
 use crate::tools::import;
 use leasekv::consensus::Index;
@@ -74,14 +75,14 @@ pub(crate) struct Backups {
     /// Print the writes in the history of --data, with index, time, database, command and keys, and exit
     #[arg(long, overrides_with = "list_writes")]
     pub list_writes: bool,
-    /// With --list-writes: begin at this time or log index
+    /// With --list-writes: begin at this time, or at this index of the listing
     #[arg(long, value_name = "TIME|INDEX", requires = "list_writes")]
     #[arg(conflicts_with_all = ["dump", "at", "timeout", "skip_entry"])]
     pub since: Option<String>,
-    /// With --dump or --list-writes: stop at this time (inclusive), or before the log entry with this index (exclusive)
+    /// With --dump or --list-writes: stop at this time (inclusive), or before this index of the listing (exclusive)
     #[arg(long, value_name = "TIME|INDEX", requires = "history")]
     pub until: Option<String>,
-    /// With --dump: drop the requests in this entry of the log; may be repeated
+    /// With --dump: drop all requests in this entry of the log; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = indices, requires = "dump", conflicts_with = "list_writes")]
     pub skip_entry: Vec<BTreeSet<Index>>,
 }
@@ -166,7 +167,7 @@ pub(crate) struct MemberOptions {
     /// With `member recover`: continue even if a former member answers
     #[arg(long, overrides_with = "force")]
     pub force: bool,
-    /// With `member recover`: drop the requests in this entry of the log; may be repeated
+    /// With `member recover`: drop all requests in this entry of the log; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = indices)]
     pub skip_entry: Vec<BTreeSet<Index>>,
 }
@@ -262,8 +263,13 @@ fn timeout(text: &str) -> Result<Duration, &'static str> {
     read_seconds(text).ok_or("expected a time above 0, such as 30, 30s or 5m")
 }
 
+/// `--list-writes` shows the later requests of an entry as `INDEX.N`. That stands for the whole entry here.
 fn indices(text: &str) -> Result<BTreeSet<Index>, &'static str> {
-    read_indices(text).ok_or("expected the index of an entry, at least 1")
+    let entries = text.split(',').map(|word| match word.split_once('.') {
+        Some((index, request)) if request.trim().parse::<u64>().is_ok() => index,
+        _ => word,
+    });
+    read_indices(&Vec::from_iter(entries).join(",")).ok_or("expected the index of an entry, at least 1")
 }
 
 fn id(text: &str) -> Result<String, &'static str> {

@@ -23,7 +23,8 @@ impl Ticket {
     const NONE: Ticket = Ticket { run: 0, number: 0 };
 }
 
-/// Every mark but `Reply` stands between two requests, where any member may answer a blocked `XREAD`.
+/// Every mark but `Reply` stands between two requests, where any member may answer a blocked `XREAD`, and where a dump
+/// of the history may end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark<'a> {
     /// So many forwarded requests follow, whose replies the origin computes itself. Each write is a request by itself,
@@ -33,7 +34,7 @@ pub(crate) enum Mark<'a> {
     Direct { count: u64 },
     /// The writes up to the next mark are the outcome of this forwarded request.
     Outcome(Ticket),
-    /// The outcome of a direct request ends here. Further outcomes may follow.
+    /// Any earlier request ends here, and the outcome of a direct request may follow.
     Boundary,
     /// The encoded reply to a request whose outcome ends here.
     Reply(Ticket, &'a [u8]),

@@ -103,7 +103,7 @@ fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl 
     write_keys(&keys, label, settings, to)
 }
 
-/// Dumps the keys as they were at the moment `until`, which is a log index (exclusive) or a time (inclusive). The
+/// Dumps the keys as they were at the moment `until`, which is a request (exclusive) or a time (inclusive). The
 /// member may be running.
 ///
 /// # Errors
@@ -111,10 +111,10 @@ fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl 
 /// An error message: `until` is invalid or outside the history, the directory cannot be read, or `to` cannot be
 /// written.
 pub(crate) fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<(), String> {
-    let Rewound { mut keys, identity, index } = history::rewind(settings, until)?;
+    let Rewound { mut keys, identity, index, requests } = history::rewind(settings, until)?;
     let (now, clock) = (machine::unix_time(), keys.clock());
     let path = absolute_data(settings);
-    let origin = Origin::History { path: &path, skipped: &settings.skipped_entries, read_at: now };
+    let origin = Origin::History { path: &path, requests, skipped: &settings.skipped_entries, read_at: now };
     let label = label::text(Duration::from_millis(clock.unix_ms()), &identity, index, clock, origin);
     write_keys(&keys, label, settings, to)?;
     // Report how many keys have expired between that moment and now. Keys that had already expired at that moment are

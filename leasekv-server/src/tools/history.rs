@@ -1,10 +1,11 @@
 //! Reads a member's history, which consists of its current and its retained older log segments and snapshots. The
-//! history is used to list past writes, and to rebuild the keys as they were at a past *moment*: a log index or a time.
+//! history is used to list past writes, and to rebuild the keys as they were at a past *moment*: a request or a time.
 //!
 //! These tools only read files. They take no lock and contact no server, so the member may be running, stopped or lost.
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `requests` | finds where the requests of an entry begin |
 //! | `moment` | reads the values of `--since` and `--until` |
 //! | `timeline` | decides which stored entries are committed, and puts them in order |
 //! | `coverage` | the ranges of moments whose keys can be rebuilt |
@@ -14,6 +15,7 @@
 mod coverage;
 mod listing;
 mod moment;
+mod requests;
 mod rewinding;
 #[cfg(test)]
 mod tests;

@@ -31,7 +31,6 @@ use crate::member::clients::{Blocked, Clients, Pop, Proposal, Submitted};
 use crate::member::options::{Options, WORK_PER_TURN};
 use crate::redis::keyspace::any_write;
 use crate::redis::keyspace::trial::Trial;
-use crate::redis::keyspace::waiting::may_add_entries;
 use crate::redis::marks::Mark;
 use crate::redis::{Keyspace, Reply, pack, unpack};
 use leasekv::consensus::{Term, Time};
@@ -79,25 +78,19 @@ pub(super) fn serve_pops(
             };
             first_pop_at.get_or_insert(at);
             let (args, _) = unpack(&packed).expect("this process packed the request");
-            let (start, mut bytes) = (trial.outcome_bytes(), Vec::new());
+            let mut bytes = Vec::new();
             let (timer, reply) =
                 (trial.keyspace().statistics().start(request.spec), &mut Reply::new(request.protocol, &mut bytes));
-            match error {
+            let writes = trial.direct(|trial| match error {
                 Some(error) => reply.error(&error),
                 None => trial.request(request.spec, &args, reply),
-            }
+            });
             request.stop_timer(timer, &args, trial.keyspace());
-            if trial.outcome_bytes() > start {
-                clients.returns.note_logging(&request, term, start);
+            if !writes.is_empty() {
+                clients.returns.note_logging(&request, term, writes.start);
             }
             if request.interest.is_observed() {
-                observed_requests.push(TriedRequest::new(
-                    request.clone(),
-                    &args,
-                    &bytes,
-                    None,
-                    start..trial.outcome_bytes(),
-                ));
+                observed_requests.push(TriedRequest::new(request.clone(), &args, &bytes, None, writes));
             }
             drop(args);
             clients
@@ -107,12 +100,12 @@ pub(super) fn serve_pops(
     }
 }
 
-/// Prepares the leader's own requests for an entry without a trial. If any request but the last may add to a stream, a
-/// blocked `XREAD` may have to be answered between two of them. In that case, this function puts a mark before the
-/// writes. The mark says that each write is a whole request. Returns the mark's length in bytes, or 0.
+/// Prepares the leader's own requests for an entry without a trial. Several writes could be taken for one transaction, so
+/// they get a mark that says that each is a whole request. A blocked `XREAD` can then be answered between two of them,
+/// and a dump of the history can end there. Returns the mark's length in bytes, or 0.
 pub(super) fn mark_requests(proposal: &mut Proposal) -> usize {
     let mut mark = Vec::new();
-    if proposal.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {
+    if proposal.requests.iter().filter(|request| request.is_write()).nth(1).is_some() {
         Mark::Direct { count: proposal.requests.len() as u64 }.encode(|words| pack(words, &mut mark));
         proposal.writes.splice(..0, mark.iter().copied());
     }

@@ -110,10 +110,11 @@ fn after_a_trial_the_next_one_waits_twice_as_long_and_the_leader_wakes_up_for_it
 }
 
 #[test]
-fn requests_are_marked_only_if_one_follows_a_write_that_may_add_to_a_stream() {
+fn requests_are_marked_only_if_several_of_them_write() {
     for (lines, count) in [
         (&["xadd s * f v"][..], None),
-        (&["del s", "xadd s * f v"], None),
+        (&["del s", "get k"], None),
+        (&["del s", "xadd s * f v"], Some(2)),
         (&["xadd s * f v", "del s"], Some(2)),
         (&["get k", "rename a s", "del s"], Some(3)),
     ] {

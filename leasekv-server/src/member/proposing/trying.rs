@@ -26,7 +26,6 @@ use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
 use crate::redis::keyspace::trial::Trial;
-use crate::redis::marks::Mark;
 
 /// The most bytes of entries in flight that a trial may redo before it runs its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
@@ -96,25 +95,26 @@ pub(super) fn try_proposal(
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
         (trial.majority_capacity, trial.may_defer) = (space.majority_capacity, true);
         for (request, args) in proposal.each(&proposal.writes) {
-            let start = trial.outcome_bytes();
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
-            let run = |reply: &mut Reply| match request.only_checks {
-                true => request.read(&args, trial.keyspace(), clock.ms(), reply),
-                false => trial.request_as(request.requester.clone(), request.spec, &args, reply),
-            };
-            (tried.replies).add(request.connection, request.protocol, run);
+            let writes = trial.direct(|trial| {
+                let run = |reply: &mut Reply| match request.only_checks {
+                    true => request.read(&args, trial.keyspace(), clock.ms(), reply),
+                    false => trial.request_as(request.requester.clone(), request.spec, &args, reply),
+                };
+                (tried.replies).add(request.connection, request.protocol, run);
+            });
             if trial.take_is_deferred() {
                 tried.replies.withhold(|_| true);
                 trial.keyspace().take_calls();
                 break;
             }
             request.stop_timer(timer, &args, trial.keyspace());
-            if trial.outcome_bytes() > start {
-                clients.returns.note_logging(request, term, start);
+            if !writes.is_empty() {
+                clients.returns.note_logging(request, term, writes.start);
             }
             if request.interest.is_observed() {
-                let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
+                let calls = trial.keyspace().take_calls();
                 tried.observed.push(TriedRequest::new(request.clone(), &args, tried.replies.last(), calls, writes));
             }
             // A blocking request may have to wait for data. So its reply is kept apart from the others, and whether to
@@ -127,11 +127,6 @@ pub(super) fn try_proposal(
                     tried.blocking.push((request.clone(), wait, reply.to_vec()));
                     true
                 });
-            }
-            // If the request has added to a stream, mark the end of the request in the outcome, so that members can
-            // answer blocked `XREAD`s at this point.
-            if trial.take_has_added_entries() {
-                trial.mark(Mark::Boundary);
             }
             serve(trial, clients, &mut tried.observed);
             count += 1;

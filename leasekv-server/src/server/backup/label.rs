@@ -58,9 +58,10 @@ pub(crate) enum Origin<'a> {
     /// A directory that no server uses.
     Directory(&'a Path),
     /// A point-in-time recovery from the *history* in the data directory `path`, that is, from the old snapshots and
-    /// log files that a member keeps. The log entries in `skipped` were not applied. The label's time is the point in
-    /// time that the keys are restored to, and `read_at` is the current Unix time.
-    History { path: &'a Path, skipped: &'a BTreeSet<Index>, read_at: Duration },
+    /// log files that a member keeps. The log entries in `skipped` were not applied, and the first `requests` of the
+    /// entry after the label's index were. The label's time is the point in time that the keys are restored to, and
+    /// `read_at` is the current Unix time.
+    History { path: &'a Path, requests: u64, skipped: &'a BTreeSet<Index>, read_at: Duration },
 }
 
 /// Returns the label for a backup that is made at the Unix time `now`. `clock` is the keyspace's replicated clock after
@@ -72,13 +73,16 @@ pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock,
         Origin::Leader(address) => format!("the leader, member {} at {address}", member.id),
         Origin::Memory(address) => format!("the memory of member {} at {address}, whose files were removed", member.id),
         Origin::Directory(path) => directory(path, member, clock),
-        Origin::History { path, skipped, read_at } => {
+        Origin::History { path, requests, skipped, read_at } => {
+            let end = match (index.next(), requests) {
+                (Index(next), 0) => format!("entry {next}"),
+                (Index(next), _) => format!("request {next}.{requests}"),
+            };
             let skipped: Vec<String> = skipped.iter().map(|index| format!(", without entry {}", index.0)).collect();
             format!(
-                "the history of member {} in {}, before entry {}{}, read at {}",
+                "the history of member {} in {}, before {end}{}, read at {}",
                 member.id,
                 printable(&path.to_string_lossy()),
-                index.next().0,
                 skipped.concat(),
                 date(read_at.as_secs())
             )
@@ -123,7 +127,7 @@ mod tests {
     fn a_label_has_the_time_the_cluster_the_index_and_the_origin() {
         let member = Identity { id: Id(2), cluster: 0xab, seed: 0, initial_members: BTreeMap::new() };
         let (path, skipped) = (Path::new("/a; b"), &BTreeSet::from([Index(5)]));
-        let origin = Origin::History { path, skipped, read_at: Duration::from_secs(86_400) };
+        let origin = Origin::History { path, requests: 0, skipped, read_at: Duration::from_secs(86_400) };
         let label = text(Duration::from_secs(61), &member, Index(7), Clock::default(), origin);
         let expected = [
             "time: 1970-01-01T00:01:01Z",

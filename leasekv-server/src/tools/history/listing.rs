@@ -3,7 +3,7 @@
 //!
 //! For scripts and transactions, the log stores the writes that they made (their *outcome*), so these are listed like
 //! any other writes. A large outcome is split over several entries. It is reassembled, and listed at the index of its
-//! last part. Values are never shown.
+//! last part. A line begins with the [`Position`] of its request. Values are never shown.
 //!
 //! `FUNCTION LOAD` and `FUNCTION DELETE` show the library's name in place of a key. The newest writes are marked as
 //! "not known to be committed" until the member has stored a commit index that covers them.
@@ -14,19 +14,20 @@ use std::ops::ControlFlow::{Break, Continue};
 use super::coverage::{Coverage, gap};
 use super::moment::{Moment, UnixTime};
 use super::print_message;
+use super::requests::{self, Position};
 use super::timeline::{Event, LogEntry, Timeline};
-use crate::member::batch::Record;
+use crate::member::batch::{Record, unpack_all};
 use crate::redis::database::split_prefix;
 use crate::redis::marks::Mark;
 use crate::redis::op::Op;
-use crate::redis::{Kind, find_write, look_up, transaction, unpack};
+use crate::redis::{Kind, find_write, look_up, transaction};
 use crate::server::config::settings::Settings;
 use leasekv::consensus::{Index, Payload};
 
 /// The most bytes that are shown of a key.
 const MAX_KEY_BYTES: usize = 1_000;
 
-/// Prints the writes in the history of `settings.data` to `to`. `since` and `until` are indexes or times. Gaps in the
+/// Prints the writes in the history of `settings.data` to `to`. `since` and `until` are positions or times. Gaps in the
 /// history are reported on stderr.
 ///
 /// # Errors
@@ -42,10 +43,10 @@ pub(crate) fn list_writes(
     let range = Range::read(since, until)?;
     let timeline = Timeline::open(&settings.data)?;
     timeline.flaws.iter().for_each(|flaw| print_message(&format!("warning: {flaw}")));
-    let start = timeline.start(Index(range.indexes.0.0 - 1));
+    let start = timeline.start(Index(range.since.index.0 - 1));
     let mut listing = Listing::new(to, range, start);
     let ended = timeline.walk(start, |event| match listing.add(event) {
-        Ok(()) if listing.last.0 < range.indexes.1 => Continue(()),
+        Ok(()) if listing.last.0 < range.until.last_entry_before() => Continue(()),
         result => Break(result),
     });
     match ended.unwrap_or(Ok(())).and_then(|()| listing.to.flush()) {
@@ -55,44 +56,56 @@ pub(crate) fn list_writes(
         }
         _ => {}
     }
+    for limit in [range.since, range.until] {
+        let advice = Moment::Request(limit).advice();
+        if limit != Range::ALL.until && limit.last_entry_before() > listing.last.0 && !advice.is_empty() {
+            print_message(&format!("warning: the history ends before entry {limit}{advice}"));
+        }
+    }
     Ok(())
 }
 
-/// The number of writes that a listing of the entries after `before`, through `last`, would show.
-pub(super) fn count_writes(timeline: &Timeline, before: Index, last: Index) -> u64 {
-    let start = timeline.start(before);
-    let mut listing = Listing::new(io::sink(), Range { indexes: (before.next(), last), ..Range::ALL }, start);
+/// The number of writes that a listing would show after the entry `before`, and before `until`.
+pub(super) fn count_writes(timeline: &Timeline, before: Index, until: Position) -> u64 {
+    let (start, since) = (timeline.start(before), Position::first_of(before.next()));
+    let mut listing = Listing::new(io::sink(), Range { since, until, ..Range::ALL }, start);
     timeline.walk(start, |event| match listing.add(event) {
-        Ok(()) if listing.last.0 < last => Continue(()),
+        Ok(()) if listing.last.0 < until.last_entry_before() => Continue(()),
         _ => Break(()),
     });
     listing.lines
 }
 
-/// The entries to list. Both the index and the time of an entry must be within these inclusive limits.
+/// The requests to list. Both the position and the time of a request must be within these limits, which are inclusive,
+/// except for `until`.
 #[derive(Clone, Copy, Debug)]
 struct Range {
-    indexes: (Index, Index),
+    since: Position,
+    until: Position,
     times: (UnixTime, UnixTime),
 }
 
 impl Range {
-    const ALL: Range = Range { indexes: (Index(1), Index(u64::MAX)), times: (UnixTime::NONE, UnixTime(u64::MAX)) };
+    const ALL: Range = Range {
+        since: Position::first_of(Index(1)),
+        until: Position { index: Index(u64::MAX), request: u64::MAX },
+        times: (UnixTime::NONE, UnixTime(u64::MAX)),
+    };
 
     fn read(since: Option<&str>, until: Option<&str>) -> Result<Range, String> {
         let mut range = Range::ALL;
         match since.map(|text| Moment::read("since", text)).transpose()? {
-            Some(Moment::Index(index)) => range.indexes.0 = index,
+            Some(Moment::Request(position)) => range.since = position,
             Some(Moment::Time(time)) => range.times.0 = time,
             Some(Moment::Now) => range.times.0 = UnixTime::now(),
             None => {}
         }
         match until.map(|text| Moment::read("until", text)).transpose()? {
-            Some(Moment::Index(index)) => range.indexes.1 = Index(index.0 - 1),
+            Some(Moment::Request(position)) => range.until = position,
             Some(Moment::Time(time)) => range.times.1 = time,
             Some(Moment::Now) | None => {}
         }
-        match range.times.0 > range.times.1 || range.indexes.0.0 - 1 > range.indexes.1.0 {
+        match range.times.0 > range.times.1 || range.since > range.until {
             true => Err("--since is later than --until".to_owned()),
             false => Ok(range),
         }
@@ -100,7 +113,10 @@ impl Range {
 
     /// Whether any of the entries from `first` through `last` may be in the range.
     fn overlaps(self, first: (Index, UnixTime), last: (Index, UnixTime)) -> bool {
-        first.0 <= self.indexes.1 && last.0 >= self.indexes.0 && first.1 <= self.times.1 && last.1 >= self.times.0
+        first.0 <= self.until.last_entry_before()
+            && last.0 >= self.since.index
+            && first.1 <= self.times.1
+            && last.1 >= self.times.0
     }
 }
 
@@ -197,20 +213,29 @@ impl<W: Write> Listing<W> {
         Ok(())
     }
 
-    fn print_all(&mut self, entry: &LogEntry<'_>, mut writes: &[u8]) -> io::Result<()> {
-        let start = format!("{} {}", entry.index.0, entry.stamp);
-        let end = if entry.is_committed { "" } else { " (not known to be committed)" };
-        let mut lines = Vec::new();
-        while let Ok((args, rest)) = unpack(writes) {
-            describe(&args, "", &mut lines);
-            for line in lines.drain(..) {
-                writeln!(self.to, "{start} {line}{end}")?;
-                self.lines += 1;
+    fn print_all(&mut self, entry: &LogEntry<'_>, writes: &[u8]) -> io::Result<()> {
+        let (time, end) =
+            (entry.stamp.to_string(), if entry.is_committed { "" } else { " (not known to be committed)" });
+        for (number, request) in (0..).zip(requests::split(writes)) {
+            let position = Position { index: entry.index, request: number };
+            if (self.range.since..self.range.until).contains(&position) {
+                for line in lines(&writes[request.bytes]) {
+                    writeln!(self.to, "{position} {time} {line}{end}")?;
+                    self.lines += 1;
+                }
             }
-            writes = rest;
         }
         Ok(())
     }
+}
+
+/// Describes each write of a [request](requests::Request).
+pub(super) fn lines(writes: &[u8]) -> impl Iterator<Item = String> {
+    unpack_all(writes).flat_map(|args| {
+        let mut lines = Vec::new();
+        describe(&args, "", &mut lines);
+        lines
+    })
 }
 
 /// Adds a line to `lines` for each write in a logged request. A line has the database, the command, the keys and

@@ -1,4 +1,4 @@
-//! Parses the values of `--since` and `--until`: a log index, `now`, or a time.
+//! Parses the values of `--since` and `--until`: the [`Position`] of a request, `now`, or a time.
 //!
 //! A time is in RFC 3339, `@` with a Unix time, relative as in `10 minutes ago`, or `[DAY] [TIME OF DAY] ZONE`. A wrong
 //! guess would restore the wrong data, so an ambiguous value is rejected. Examples are a time without a zone, and a
@@ -11,12 +11,12 @@ use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 
-use crate::server::config::options::shown;
+use super::requests::Position;
+use crate::redaction::shown;
 use crate::server::process::machine;
-use leasekv::consensus::Index;
 use leasekv::text::excerpt;
 
-const EXPECTED: &str = "expected the index of an entry, or a time such as 2030-01-31T14:05:00Z, \
+const EXPECTED: &str = "expected an index such as 1042 or 1042.3, or a time such as 2030-01-31T14:05:00Z, \
                         '2030-01-31 15:05 +01:00', '14:05 UTC', 'yesterday 3pm local' or '10 minutes ago'";
 const ZONES: &str = "UTC, local, an offset such as +01:00, or a name such as Europe/Berlin";
 const TIMES_OF_DAY: [&str; 4] = ["%H:%M", "%H:%M:%S%.f", "%I %p", "%I:%M %p"];
@@ -50,13 +50,21 @@ impl fmt::Display for UnixTime {
 /// A point in a member's log, as given in `--since` or `--until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
-    Index(Index),
+    Request(Position),
     Time(UnixTime),
     /// The end of the log.
     Now,
 }
 
 impl Moment {
+    /// Advice for a moment that the history lacks, if it was probably meant as a Unix time.
+    pub(super) fn advice(self) -> &'static str {
+        match self {
+            Moment::Request(Position { index, .. }) if index.0 >= 1_000_000_000 => ". A Unix time needs an @ before it",
+            _ => "",
+        }
+    }
+
     /// Parses the value of the option `name`. Relative and local times use this machine's clock and time zone.
     pub(super) fn read(name: &str, text: &str) -> Result<Moment, String> {
         let now = UnixTime::now().timestamp().unwrap_or_default();
@@ -71,11 +79,10 @@ impl Moment {
         let is_past = |span: &Span| span.is_negative() || text.ends_with("ago");
         let time = if text == "now" {
             return Ok(Moment::Now);
-        } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
-            let index = text.parse().ok().filter(|index| *index > 0);
-            return index.map(|index| Moment::Index(Index(index))).ok_or_else(|| EXPECTED.to_owned());
+        } else if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+            return Position::parse(&text).map(Moment::Request).ok_or_else(|| EXPECTED.to_owned());
         } else if let Some(seconds) = text.strip_prefix('@') {
-            Timestamp::strptime("%s%.f", seconds).ok()
+            read_unix_time(seconds)
         } else if let Some(span) = text.parse::<Span>().ok().filter(is_past) {
             now.to_zoned(TimeZone::UTC).checked_add(span).ok().map(|time| time.timestamp())
         } else if let Ok(time) = text.parse() {
@@ -90,6 +97,14 @@ impl Moment {
         };
         Ok(Moment::Time(UnixTime(time.ok_or(EXPECTED)?.as_millisecond().try_into().unwrap_or(0))))
     }
+}
+
+/// Parses Unix seconds with an optional fraction, as `MONITOR` prints them. jiff's `%s%.f` would drop the fraction.
+fn read_unix_time(text: &str) -> Option<Timestamp> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let ms = format!("{seconds}{fraction:0<3.3}").parse().ok().filter(|_| is_number(seconds) && is_number(fraction))?;
+    Timestamp::from_millisecond(ms).ok()
 }
 
 /// The day that is given before a time of day.
@@ -131,8 +146,7 @@ fn read_zoned(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Ti
         _ if name.starts_with(['+', '-']) || name.contains('/') => DateTimeParser::new().parse_time_zone(name).ok(),
         _ => None,
     };
-    let zone =
-        zone.ok_or_else(|| format!("{:?} is unknown here, or ambiguous. A time zone is {ZONES}", excerpt(name, 80)))?;
+    let zone = zone.ok_or_else(|| format!("the time zone is unknown here, or ambiguous. Give {ZONES}"))?;
     let today = zone.to_datetime(now).date();
     let date = match day {
         Day::Date(date) => date,
@@ -153,6 +167,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
+    use leasekv::consensus::Index;
 
     /// Parses a moment at 14:30 UTC on Thursday, 31 January 2030, on a machine in central Europe.
     fn parse(text: &str) -> Result<Moment, String> {
@@ -213,7 +228,23 @@ mod tests {
         ] {
             assert_eq!(shown(text), format!("{expected}:00.000Z"), "{text}");
         }
-        assert_eq!((parse("1405"), parse("Now")), (Ok(Moment::Index(Index(1405))), Ok(Moment::Now)));
+        let request = |request| Ok(Moment::Request(Position { index: Index(1405), request }));
+        assert_eq!(["1405", "1405.20", "Now"].map(parse), [request(0), request(20), Ok(Moment::Now)]);
+    }
+
+    #[test]
+    fn a_fraction_of_a_second_counts_in_every_form() {
+        for text in
+            ["@1896098700.076230", "@1896098700.076", "2030-01-31T14:05:00.0769Z", "14:05:00.076 UTC", "1499.924s ago"]
+        {
+            assert_eq!(shown(text), "2030-01-31T14:05:00.076Z", "{text}");
+        }
+        assert_eq!(shown("@1896098700.5"), "2030-01-31T14:05:00.500Z");
+        for text in
+            ["@", "@.5", "@1896098700.", "@1896098700.5.5", "@1896098700.076x", "@1896098700,5", "@1896098700076"]
+        {
+            assert!(parse(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Rebuilds the keys as they were at a past moment, for `--dump --until`. The source is the member's *history*: its
 //! current and old snapshots and log segments, which a [`Timeline`] reads in index order. A *moment* is the value of
-//! `--until`: a log index, a time, or `now`.
+//! `--until`: the [`Position`] of a request, a time, or `now`.
 //!
 //! The moment is first resolved to the last log entry to include:
 //!
-//! - For an index N, that is entry N - 1. So an index is exclusive.
+//! - For a request of entry N, that is entry N - 1. The earlier requests of entry N are replayed afterwards. So a
+//!   position is exclusive.
 //! - For a time, it is the entry before the first one with a later time. So a time is inclusive. If the wall clock was
 //!   set back, the entries' times may cross the requested time more than once. The time is then ambiguous, and is
 //!   rejected.
@@ -25,11 +26,13 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::coverage::Coverage;
-use super::listing::count_writes;
+use super::listing::{self, count_writes};
 use super::moment::{Moment, UnixTime};
 use super::print_message;
+use super::requests::{self, Position};
 use super::timeline::{Event, LogEntry, Timeline};
-use crate::member::run_without_replies;
+use crate::member::batch::{Record, unpack_all};
+use crate::member::{Batch, run_without_replies};
 use crate::redis::Keyspace;
 use crate::server::config::settings::Settings;
 use crate::server::storage::identity::Identity;
@@ -48,16 +51,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RESTARTS: usize = 3;
 /// The maximum number of entries that the error message for an ambiguous time lists.
 const MAX_CROSSINGS: usize = 10;
-/// An index of at least this value was probably meant as a Unix time.
-const MIN_UNIX_TIME: u64 = 1_000_000_000;
 
 /// The keys of a past moment.
 #[derive(Debug)]
 pub(crate) struct Rewound {
     pub keys: Keyspace,
     pub identity: Identity,
-    /// The last entry that was applied to `keys`.
+    /// The last entry that was applied to `keys` in full.
     pub index: Index,
+    /// How many requests of the next entry were applied too.
+    pub requests: u64,
 }
 
 /// The log position to which a moment resolves.
@@ -83,7 +86,7 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         let timeline = Timeline::open(&settings.data)?;
         let modified = timeline.files.modified();
         let position = match moment {
-            Moment::Index(index) => find_index(&timeline, Index(index.0 - 1)),
+            Moment::Request(request) => find_index(&timeline, request.last_entry_before()),
             Moment::Time(time) => {
                 check_crossings(&timeline, time)?;
                 // Without a lock file, this is a copy of a history, and the member may have later entries that the copy
@@ -100,15 +103,21 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
             continue;
         }
         let mut flaws = Vec::new();
-        if let Some(index) = position.last
-            && let Some((keys, skip_notes)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
+        let end = position.last.map(|last| match moment {
+            Moment::Request(request) => request,
+            Moment::Time(_) | Moment::Now => Position::first_of(last.next()),
+        });
+        if let Some(end) = end
+            && let index = Index(end.index.0 - 1)
+            && let Some((mut keys, mut notes)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
+            && (moment != Moment::Request(end) || run_earlier_requests(&timeline, &mut keys, end, &mut notes)?)
         {
             timeline.flaws.iter().chain(&flaws).for_each(|flaw| print_message(&format!("warning: {flaw}")));
-            skip_notes.iter().for_each(|text| print_message(text));
-            warn_of_later_writes(&timeline, &settings.skipped_entries, index);
-            print_message(&summary(index, UnixTime(keys.clock().unix_ms())));
+            notes.iter().for_each(|text| print_message(text));
+            warn_of_later_writes(&timeline, &settings.skipped_entries, end);
+            print_message(&summary(end, UnixTime(keys.clock().unix_ms())));
             position.remark.iter().for_each(|remark| print_message(remark));
-            return Ok(Rewound { keys, identity: timeline.identity, index });
+            return Ok(Rewound { keys, identity: timeline.identity, index, requests: end.request });
         }
         restarts += 1;
         if restarts > MAX_RESTARTS || Timeline::open(&settings.data)?.files == timeline.files {
@@ -117,10 +126,59 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
     }
 }
 
+/// Runs the requests that precede `end` in its entry. `keys` must be those after the previous entry. Returns `false` if
+/// there are such requests, but the history lacks the entry.
+///
+/// If the writes at `end` may be several requests, the operator may mean any of them, and expect the earlier ones in the
+/// backup. So `notes` gets a warning that names them.
+fn run_earlier_requests(
+    timeline: &Timeline,
+    keys: &mut Keyspace,
+    end: Position,
+    notes: &mut Vec<String>,
+) -> Result<bool, String> {
+    let found = timeline.walk(timeline.start(Index(end.index.0 - 1)), |event| match event {
+        Event::Entry(entry) if entry.index >= end.index => {
+            let is_usable = entry.index == end.index && (entry.is_committed || end.request == 0);
+            Break(is_usable.then(|| entry.payload.clone()))
+        }
+        _ => Continue(()),
+    });
+    let batch = match found.flatten() {
+        Some(Payload::Command(batch)) => batch,
+        Some(_) if end.request > 0 => return Err(format!("--until {end}: that entry has no requests")),
+        _ => return Ok(end.request == 0),
+    };
+    let writes = match batch.part() {
+        Some((Record::LastPart(earlier), last)) if earlier == keys.parts_mut().len() as u64 => {
+            Vec::from_iter(keys.parts_mut().iter().chain([&last]).map(|part| part.bytes())).concat()
+        }
+        _ => batch.writes().to_vec(),
+    };
+    let Some((_, request)) = (0..).zip(requests::split(&writes)).find(|(number, _)| *number == end.request) else {
+        let problem =
+            || format!("--until {end}: that entry has no such request. --list-writes shows those that it has");
+        return if end.request == 0 { Ok(true) } else { Err(problem()) };
+    };
+    let left_out = &writes[request.bytes.clone()];
+    if request.may_be_several && unpack_all(left_out).nth(1).is_some() {
+        notes.push(format!(
+            "warning: the log does not show whether the writes at {end} are one request or several. The backup lacks them \
+             all. To get one back, repeat it, or restore its key from a dump until the next listed index:\n  {}",
+            Vec::from_iter(listing::lines(left_out)).join("\n  ")
+        ));
+    }
+    if end.request > 0 {
+        let earlier = [&skipping::without_requests(&batch).requests[..], &writes[..request.bytes.start]].concat();
+        run_without_replies(keys, &Batch { at_ms: batch.at_ms, requests: earlier.into() });
+    }
+    Ok(true)
+}
+
 /// Warns if writes were replayed after a skipped entry, because their results may differ from the original ones.
-fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, last: Index) {
-    let ends = skipped.iter().skip(1).map(|next| Index(next.0 - 1)).chain([last]);
-    let between = skipped.iter().zip(ends).filter(|(entry, end)| *entry < end);
+fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, end: Position) {
+    let ends = skipped.iter().skip(1).copied().map(Position::first_of).chain([end]);
+    let between = skipped.iter().zip(ends).filter(|(entry, end)| **entry < end.last_entry_before());
     let count: u64 = between.map(|(entry, end)| count_writes(timeline, *entry, end)).sum();
     if let Some(Index(first)) = skipped.first().filter(|_| count > 0) {
         print_message(&format!(
@@ -132,11 +190,14 @@ fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, last: In
     }
 }
 
-fn summary(last: Index, stamp: UnixTime) -> String {
-    let text = format!("this backup has the keys as they were before entry {}", last.next().0);
+fn summary(end: Position, stamp: UnixTime) -> String {
+    let text = format!(
+        "this backup has the keys as they were before {} {end}",
+        if end.request > 0 { "request" } else { "entry" }
+    );
     match stamp {
         UnixTime::NONE => text,
-        _ => format!("{text}; its last entry is {}, written at {stamp}", last.0),
+        _ => format!("{text}; its last entry is {}, written at {stamp}", end.last_entry_before().0),
     }
 }
 
@@ -159,10 +220,7 @@ fn not_covered_message(
             first.0
         ),
     };
-    let hint = match moment {
-        Moment::Index(index) if index.0 >= MIN_UNIX_TIME => ". A Unix time needs an @ before it",
-        _ => "",
-    };
+    let hint = moment.advice();
     let flaws: Vec<String> = flaws.iter().map(|flaw| format!("\n  {flaw}")).collect();
     let (coverage, flaws) = (Coverage::of(timeline), flaws.concat());
     format!("{problem}. It covers:{coverage}{flaws}\nAnother member's history may cover it{hint}")
@@ -348,8 +406,6 @@ fn apply(keys: &mut Keyspace, entry: &LogEntry<'_>, skipped: &BTreeSet<Index>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::Batch;
-    use crate::member::batch::Record;
     use crate::redis::pack;
     use leasekv::disk::{self, Directory, DirectoryOwner};
     use leasekv::id::Id;
@@ -359,6 +415,11 @@ mod tests {
     /// A directory with these writes: the first index, the times of the entries, and the commit index. Each entry sets the key
     /// that is named after its time.
     fn stored(is_sole_voter: bool, writes: &[(u64, &[u64], u64)]) -> (tempfile::TempDir, Timeline) {
+        stored_with(is_sole_voter, writes, &[])
+    }
+
+    /// Like [`stored`], and each entry ends with the packed writes `more`.
+    fn stored_with(is_sole_voter: bool, writes: &[(u64, &[u64], u64)], more: &[u8]) -> (tempfile::TempDir, Timeline) {
         let data = tempfile::tempdir().expect("a directory");
         let alone = opening::directory_owner(Id(1), &[]).cluster;
         let owner =
@@ -373,6 +434,7 @@ mod tests {
                 let (mut requests, mut bytes) = (Vec::new(), Vec::new());
                 Record::WallClock(*ms).pack(&mut requests);
                 pack(&[b"set", ms.to_string().as_bytes(), b"v"], &mut requests);
+                requests.extend(more);
                 codec::write_payload(&Payload::Command(Batch { at_ms: index, requests: requests.into() }), &mut bytes);
                 frame.append_entry(index, 1, &bytes);
             }
@@ -404,6 +466,23 @@ mod tests {
             [keys(3, &[]), keys(3, &[3]), keys(4, &[]), keys(2, &[3])],
             [Some(Some(3)), Some(Some(2)), Some(None), None]
         );
+    }
+
+    #[test]
+    fn writes_that_no_mark_separates_are_left_out_together_and_named() {
+        let mut mistake = Vec::new();
+        pack(&[b"del", b"victim"], &mut mistake);
+        for (more, expected) in [(&[][..], None), (&mistake, Some("\n  db0 SET 100\n  db0 DEL victim"))] {
+            let (_data, timeline) = stored_with(true, &[(1, &[100], 1)], more);
+            let (mut keys, _) =
+                rebuild(&timeline, Index::ZERO, &BTreeSet::new(), &mut Vec::new()).ok().flatten().expect("no keys");
+            let mut notes = Vec::new();
+            let mut run =
+                |request| run_earlier_requests(&timeline, &mut keys, Position { index: Index(1), request }, &mut notes);
+            assert_eq!(run(0), Ok(true));
+            assert!(run(1).is_err_and(|error| error.contains("no such request")));
+            assert_eq!((keys.len(), notes.first().and_then(|note| Some(note.rsplit_once(':')?.1))), (0, expected));
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ const FLUSHES: [&str; 6] = [
 ];
 
 /// Sends the requests in one piece, and returns the last reply. No reply may be an error.
-fn pipeline(client: &mut Client, lines: &str) -> Value {
+pub(super) fn pipeline(client: &mut Client, lines: &str) -> Value {
     let encode = |line: &str| {
         let words = Vec::from_iter(line.split(' ').map(|word| word.replace('_', " ")));
         request(&Vec::from_iter(words.iter().map(String::as_str)))
@@ -31,7 +31,7 @@ fn pipeline(client: &mut Client, lines: &str) -> Value {
 }
 
 /// The writes in the leader's history, such as `db0 SET a`, with their indexes.
-fn writes(cluster: &Cluster) -> Vec<(String, String)> {
+pub(super) fn writes(cluster: &Cluster) -> Vec<(String, String)> {
     let data = cluster.data_dir(cluster.leader());
     let listing = run_with_status(&mut command(PROGRAM, &format!("--data {} --list-writes", data.display())), 0);
     let split = |line: &str| {
@@ -92,7 +92,7 @@ fn a_flush_begins_its_entry_while_other_clients_keep_writing() {
     all.retain(|(_, write)| !write.contains("half"));
     let flushes = Vec::from_iter(all.windows(2).filter(|pair| pair[1].1.contains("FLUSH")));
     assert_eq!(flushes.len(), 4 * FLUSHES.len());
-    assert_eq!(flushes.iter().find(|pair| pair[0].0 == pair[1].0), None);
+    assert_eq!(flushes.iter().find(|pair| pair[0].0 == pair[1].0 || pair[1].0.contains('.')), None);
 }
 
 #[test]

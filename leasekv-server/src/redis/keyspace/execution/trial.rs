@@ -16,6 +16,7 @@
 //! a transaction is undone afterwards. The trial also defers a [bulk removal](Keyspace::is_bulk_removal), which the caller
 //! then logs without a trial.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::dispatch::run_or_reply_error;
@@ -24,7 +25,7 @@ use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::savepoint::Savepoint;
 use super::scripts::{Host, Program, run_program};
 use super::transactions;
-use super::waiting::{KeyId, may_add_entries, may_end_waits};
+use super::waiting::{KeyId, may_end_waits};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
@@ -153,7 +154,6 @@ pub struct Trial<'k> {
     /// Who has sent the present request.
     requester: Option<Arc<Requester>>,
     spare_reply: Vec<u8>,
-    has_added_entries: bool,
     may_end_waits: bool,
 }
 
@@ -169,7 +169,6 @@ impl Trial<'_> {
             logs_reply: false,
             requester: None,
             spare_reply: Vec::new(),
-            has_added_entries: false,
             may_end_waits: false,
             disk_room: DiskRoom::UNLIMITED,
             majority_capacity: KeyCapacity::UNLIMITED,
@@ -195,11 +194,6 @@ impl Trial<'_> {
         self.outcome.to_vec()
     }
 
-    /// Whether a write [may have added entries](may_add_entries) to a stream since the last call.
-    pub(crate) fn take_has_added_entries(&mut self) -> bool {
-        std::mem::take(&mut self.has_added_entries)
-    }
-
     /// Whether the last request was deferred. Its reply must then be discarded.
     pub(crate) fn take_is_deferred(&mut self) -> bool {
         std::mem::take(&mut self.is_deferred)
@@ -217,6 +211,20 @@ impl Trial<'_> {
     /// Adds a mark to the outcome.
     pub(crate) fn mark(&mut self, mark: Mark<'_>) {
         mark.encode(|words| self.outcome.push(words));
+    }
+
+    /// Lets `run` run a request that the leader answers itself. Returns where its writes are in the outcome. If it has
+    /// any, a mark separates them from those of the previous request.
+    pub(crate) fn direct(&mut self, run: impl FnOnce(&mut Self)) -> Range<usize> {
+        let unmarked = self.outcome.len();
+        self.mark(Mark::Boundary);
+        let start = self.outcome.len();
+        run(self);
+        if self.outcome.len() > start {
+            return start..self.outcome.len();
+        }
+        self.outcome.truncate(unmarked);
+        unmarked..unmarked
     }
 
     #[cfg(test)]
@@ -493,7 +501,6 @@ impl Trial<'_> {
         self.outcome.push(args);
         self.has_written = true;
         self.may_end_waits |= may_end_waits(spec);
-        self.has_added_entries |= may_add_entries(spec);
         match (spec.op, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.
             (Op::Publish | Op::Spublish, [_, channel, text]) if channel.len().max(text.len()) <= MAX_VALUE_BYTES => {
