@@ -2,6 +2,7 @@
 
 mod audit_log;
 mod changed_files;
+mod connection_strings;
 mod credential_renewal;
 mod invalid_connections;
 pub(crate) mod tls;
