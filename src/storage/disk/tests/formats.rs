@@ -15,7 +15,7 @@ fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     (directory, state)
 }
 
-fn format(disk: &SimulatedDisk) -> Option<u32> {
+pub(super) fn format(disk: &SimulatedDisk) -> Option<u32> {
     let contents = inspect_in(disk.clone()).expect("it can be listed");
     assert!(contents.damage.is_empty(), "{contents}");
     contents.format

@@ -5,5 +5,6 @@ mod flips;
 mod formats;
 mod lives;
 mod model;
+mod orders;
 mod seeds;
 mod writing;

@@ -12,9 +12,9 @@ use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::disk::writer::{Job, MAX_WAITING_BYTES, Writer};
 
 /// A timeout that is reached only if the expected event never happens.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
+pub(super) fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     let settings = Settings::with_segment_bytes(16_000);
     let opened = model::open(disk, settings);
     let (directory, state, _) = opened.unwrap_or_else(|error| panic!("{error}"));
@@ -183,7 +183,7 @@ fn large() -> Job {
 
 /// Starts a writer that pauses after each sync. Also returns two channels: the first reports each pause, and the second
 /// resumes the writer. Drop the second to let the writer run freely.
-fn start_stepwise(disk: &SimulatedDisk) -> (Writer, mpsc::Receiver<()>, mpsc::Sender<()>) {
+pub(super) fn start_stepwise(disk: &SimulatedDisk) -> (Writer, mpsc::Receiver<()>, mpsc::Sender<()>) {
     let ((woken, wakes), (go, wait)) = (mpsc::channel(), mpsc::channel());
     let writer = Writer::start(open(disk).0, move || {
         let _ = (woken.send(()), wait.recv());
