@@ -1,4 +1,5 @@
-//! Marks in the log that tell a member where the requests are that it has passed to the leader. They change no data.
+//! Marks in the log that separate requests, and tell a member which of them it has passed to the leader. They change no
+//! data.
 //!
 //! They are encoded like internal writes, so any reader of the log can skip them.
 

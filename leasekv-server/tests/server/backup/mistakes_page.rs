@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::flush_entries::pipeline;
 use super::import::contents::{repeat, send};
 use super::manual::{CONFIG, block, shell};
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, await_reply, wait_until};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
 use crate::operator::run_with_status;
 use crate::replication::crashes::StopGuard;
 
@@ -168,6 +169,52 @@ fn the_writes_of_a_bad_script_are_undone() {
     assert!(machine.run("'user:*' --existing replace").contains("restored 2 keys"));
     let values = client.submit(&["MGET", "user:1", "user:2", "user:3", "order:1"]);
     assert_eq!(values, Value::List(["good", "good", "new", "new"].map(Value::bulk).into()));
+}
+
+#[test]
+fn after_the_undo_of_a_del_a_busy_queue_has_each_acknowledged_job_once() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let (is_over, pushed) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let next_job = || pushed.fetch_add(1, Ordering::Relaxed).to_string();
+    let await_jobs = || {
+        let goal = pushed.load(Ordering::Relaxed) + 50;
+        wait_until("the producers push", || (pushed.load(Ordering::Relaxed) >= goal).then_some(()));
+    };
+    let produce = |mut client: Client| {
+        send(&mut client, "SELECT 0");
+        while !is_over.load(Ordering::Relaxed) {
+            assert!(client.submit(&["LPUSH", "jobs", &next_job()]).integer() > 0);
+            assert!(
+                client.submit(&["EVAL", "return redis.call('LPUSH', 'jobs', ARGV[1])", "0", &next_job()]).integer() > 0
+            );
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    let mut client = cluster.leader_client();
+    std::thread::scope(|scope| {
+        let _stop = StopGuard(&is_over);
+        for route in cluster.routes() {
+            let producer = cluster.caller(route).client;
+            scope.spawn(move || produce(producer));
+        }
+        await_jobs();
+        pipeline(&mut client, &format!("LPUSH jobs {}; DEL jobs; LPUSH jobs {}", next_job(), next_job()));
+        await_jobs();
+
+        let mut machine = Machine::of(&cluster, cluster.leader());
+        machine.run("cp -al");
+        machine.replacements.push(("grep user:", "grep ' DEL .*jobs'".into()));
+        machine.find("grep user:", "DEL");
+        assert!(!machine.run("> before.resp").contains("warning"));
+        let import = block(PAGE, "'user:*' --existing replace").replace("'user:*'", "jobs").replace("replace", "keep");
+        assert!(machine.run_script(&import).contains("kept: \"jobs\""));
+        machine.run("--match jobs");
+        while client.submit(&["EVAL", block(PAGE, "unpack(jobs)"), "1", "jobs", "RIGHT"]).integer() > 0 {}
+    });
+    let jobs = client.submit(&["LRANGE", "jobs", "0", "-1"]).into_list();
+    let mut jobs = Vec::from_iter(jobs.iter().map(|job| job.text().parse::<usize>().expect("a job")));
+    jobs.sort_unstable();
+    assert_eq!(jobs, Vec::from_iter(0..pushed.into_inner()));
 }
 
 #[test]
