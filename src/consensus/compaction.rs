@@ -18,10 +18,10 @@ use ::log::{debug, error};
 use super::entry::Command;
 use super::mistakes::{self, Mistake};
 use super::node::Consensus;
-use super::replication::catching_up::{CatchUps, Retention};
+use super::replication::catching_up::{CatchUps, FollowerLag, Retention};
 use super::replication::installing;
 use super::role::Role;
-use super::snapshot::{IncomingSnapshot, Restorable, Snapshot, SnapshotState};
+use super::snapshot::{IncomingSnapshot, NextPart, Restorable, Snapshot, SnapshotState};
 use super::types::Index;
 use crate::id::Id;
 
@@ -41,11 +41,13 @@ pub struct Compactor<S> {
     /// The partly built store, while a snapshot is arriving from the leader.
     received: Option<S>,
     catch_ups: CatchUps,
+    /// The size beyond which the log is kept for nobody.
+    log_ceiling: usize,
 }
 
 impl<S> Default for Compactor<S> {
     fn default() -> Self {
-        Compactor { copies: Vec::new(), received: None, catch_ups: CatchUps::default() }
+        Compactor { copies: Vec::new(), received: None, catch_ups: CatchUps::default(), log_ceiling: usize::MAX }
     }
 }
 
@@ -136,6 +138,11 @@ impl<S: Restorable> Compactor<S> {
         self.free_some(consensus, through, limit, retention) == MAX_REMOVED_PER_STEP
     }
 
+    /// Makes compaction shrink the log to `bytes`, whatever its limits are and whoever lacks the entries. `None` ends that.
+    pub fn set_log_ceiling(&mut self, bytes: Option<usize>) {
+        self.log_ceiling = bytes.unwrap_or(usize::MAX);
+    }
+
     /// Returns the number of entries that it has removed from the log.
     fn free_some<C: Command>(
         &mut self,
@@ -160,7 +167,7 @@ impl<S: Restorable> Compactor<S> {
                 false => limit.saturating_mul(LAGGING_FOLLOWER_FACTOR),
             };
             let is_retained = retention.is_some_and(|it| first > it.after && log.bytes() <= it.max_bytes);
-            if first > through || log.bytes() <= limit || is_retained {
+            if first > through || (log.bytes() <= limit || is_retained) && log.bytes() <= self.log_ceiling {
                 break;
             }
             log.compact_first();
@@ -183,13 +190,30 @@ impl<S: Restorable> Compactor<S> {
         }
     }
 
-    /// Stops sending snapshots, so that they can be freed. Returns their followers, each of which
-    /// [needs](Self::is_needed) a new one as soon as it has refused an append.
-    pub fn abort_transfers<C: Command>(&self, consensus: &mut Consensus<C>) -> Vec<Id> {
-        match &mut consensus.role {
-            Role::Leader(leader) => leader.replicator.abort_transfers(),
+    /// The followers that have not caught up. There are none unless this replica leads.
+    pub fn lagging_followers<C: Command>(&self, consensus: &Consensus<C>) -> Vec<FollowerLag> {
+        match &consensus.role {
+            Role::Leader(leader) => self.catch_ups.lagging(&consensus.core, &leader.replicator),
             _ => Vec::new(),
         }
+    }
+
+    /// Sets whether the follower `id` must do without a snapshot. If so, its transfer is aborted, and the entries after
+    /// its snapshot are no longer kept. A later leadership starts without such followers.
+    pub fn withhold_snapshots<C: Command>(&mut self, consensus: &mut Consensus<C>, id: Id, is_withheld: bool) {
+        if let Role::Leader(leader) = &mut consensus.role {
+            self.catch_ups.withhold(&mut leader.replicator, id, is_withheld);
+        }
+    }
+
+    /// Frees the unused copies of the store at once.
+    pub fn free_unused_copies(&mut self) {
+        self.copies.retain(|copy| Arc::strong_count(copy) > 1);
+    }
+
+    /// Whether a copy of the store is in use, or is not freed yet.
+    pub fn has_copy(&self) -> bool {
+        !self.copies.is_empty()
     }
 
     /// Whether a copy of the store is no longer in use, and waits to be freed.
@@ -202,12 +226,48 @@ impl<S: Restorable> Compactor<S> {
     ///
     /// Discards the snapshot if this replica has caught up without it.
     pub fn install<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S) -> Option<S> {
+        self.install_parts(consensus, store, usize::MAX)
+    }
+
+    /// The part of the leader's snapshot that is decoded next, if it has arrived.
+    pub fn next_part<C: Command>(&self, consensus: &Consensus<C>) -> Option<NextPart> {
+        consensus.core.incoming.as_ref().and_then(IncomingSnapshot::next_part)
+    }
+
+    /// Decodes only the [next part](Self::next_part), so that the caller can watch its memory.
+    ///
+    /// # Panics
+    ///
+    /// If that is the last part, which is for [`install`](Self::install).
+    pub fn load_part<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S) {
+        assert!(self.next_part(consensus).is_none_or(|part| !part.is_last), "the last part is installed");
+        self.install_parts(consensus, store, 1);
+    }
+
+    /// Drops the [next part](Self::next_part), and what was decoded before it. The transfer goes on. The caller must skip
+    /// all later parts of that snapshot, too.
+    pub fn skip_part<C: Command>(&mut self, consensus: &mut Consensus<C>) {
+        self.received = None;
+        consensus.core.incoming.as_mut().and_then(|it| it.take_parts(1));
+    }
+
+    /// Whether some parts of a snapshot were decoded or skipped, and its last part has not arrived.
+    pub fn expects_parts<C: Command>(&self, consensus: &Consensus<C>) -> bool {
+        consensus.core.incoming.as_ref().is_some_and(IncomingSnapshot::is_under_way)
+    }
+
+    /// Frees what has arrived of the leader's snapshot at once. A leader that still sends it begins again.
+    pub fn discard_received<C: Command>(&mut self, consensus: &mut Consensus<C>) {
+        (self.received, consensus.core.incoming) = (None, None);
+    }
+
+    fn install_parts<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S, count: usize) -> Option<S> {
         let core = &mut consensus.core;
         // Abandon a partly received snapshot if this replica has caught up without it, for example through appends from
         // a new leader.
         let commit = core.log.commit_index();
         core.incoming.take_if(|it| it.last().index <= commit && it.term_starts().is_none());
-        let parts = core.incoming.as_mut().and_then(IncomingSnapshot::take_parts);
+        let parts = core.incoming.as_mut().and_then(|it| it.take_parts(count));
         let is_abandoned = core.incoming.is_none() || parts.as_ref().is_some_and(|it| it.are_first);
         if let Some(abandoned) = self.received.take_if(|_| is_abandoned) {
             self.free_gradually(&abandoned);

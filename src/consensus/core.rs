@@ -88,6 +88,10 @@ pub(super) struct Core<C> {
     pub is_newcomer: bool,
     /// Whether this replica may help to bootstrap a new cluster, by voting or campaigning while its log is empty.
     pub may_bootstrap: bool,
+    /// Whether the caller has the state that the applied entries produce. Without it, this replica could not lead.
+    pub has_state: bool,
+    /// Whether the caller has memory for more entries and parts of snapshots.
+    pub takes_data: bool,
     /// The latest snapshot, if there is one. It covers all compacted entries, and may also cover entries that are still
     /// in the log. It is dropped when the log is compacted beyond it.
     pub snapshot: Option<Snapshot>,
@@ -139,6 +143,8 @@ impl<C: Command> Core<C> {
             known_incarnations: 0,
             is_newcomer,
             may_bootstrap: true,
+            has_state: true,
+            takes_data: true,
             snapshot: None,
             is_snapshot_new: false,
             transfer_term: None,
@@ -203,10 +209,12 @@ impl<C: Command> Core<C> {
         self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
     }
 
-    /// Whether this replica may become a candidate. It must be a voter. If its log is empty, it must also be allowed to
-    /// bootstrap a new cluster.
+    /// Whether this replica may become a candidate. It must be a voter, and have its state. If its log is empty, it must
+    /// also be allowed to bootstrap a new cluster.
     pub(super) fn may_campaign(&self) -> bool {
-        self.members.is_voter(self.own_id()) && (self.may_bootstrap || self.log.last() != LogId::default())
+        self.has_state
+            && self.members.is_voter(self.own_id())
+            && (self.may_bootstrap || self.log.last() != LogId::default())
     }
 
     /// Whether a campaign begins without pre-votes: in term 0, there is no leader that it could disrupt. A server asks

@@ -119,6 +119,7 @@ pub use members::Members;
 pub use message::{Body, Message};
 pub use node::{Consensus, NotLeader};
 pub use options::{Options, Storage};
+pub use replication::catching_up::FollowerLag;
 pub(crate) use replication::progress::{Progress, State};
 pub use rounds::ReadIndexRequest;
 pub use time::Time;

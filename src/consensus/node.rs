@@ -137,7 +137,9 @@ impl<C: Command> Consensus<C> {
     pub fn receive(&mut self, now: Time, from: Id, message: Message<C>) -> bool {
         self.core.set_clock(now);
         let is_accepted = self.accepts(from, &message);
-        if is_accepted {
+        if is_accepted && !self.core.takes_data && has_data(&message.body) {
+            self.note_receiving(now, from);
+        } else if is_accepted {
             self.on_message(from, message);
             self.assert_invariants();
         }
@@ -200,6 +202,18 @@ impl<C: Command> Consensus<C> {
         if is_changed && core.leader.is_none() && core.log.last() == LogId::default() {
             self.role = Role::Follower(Follower::at_start(core));
         }
+    }
+
+    /// Sets whether the caller has the state that the applied entries produce. The default is `true`. Without it, the
+    /// replica does not campaign. It still votes and stores entries, because those need only the log.
+    pub fn set_has_state(&mut self, has_state: bool) {
+        self.core.has_state = has_state;
+    }
+
+    /// Sets whether the caller has memory for more entries and parts of snapshots. The default is `true`. Otherwise such a
+    /// message only shows that the leader is alive, and the leader repeats its data as after any loss.
+    pub fn set_takes_data(&mut self, takes_data: bool) {
+        self.core.takes_data = takes_data;
     }
 
     /// Sets the current time without any other effect.
@@ -691,6 +705,15 @@ impl<C: Command> Consensus<C> {
                 leader.assert_invariants(core);
             }
         }
+    }
+}
+
+/// Whether a message has entries, or items of a snapshot.
+fn has_data<C>(body: &Body<C>) -> bool {
+    match body {
+        Body::Append(append) => !append.entries.is_empty(),
+        Body::Snapshot(part) => !part.items.is_empty(),
+        _ => false,
     }
 }
 

@@ -4,6 +4,7 @@
 //! The state is a sequence of *items*, such as key-value pairs, which this module does not interpret. A snapshot is
 //! sent in *parts*, each with a range of items. Replicas that have applied the same entries produce the same items.
 
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::mem;
@@ -90,7 +91,7 @@ pub(super) struct IncomingSnapshot {
     /// The time on the leader's clock at which it sent the latest part.
     sent_at: Time,
     /// The snapshot data that has arrived, but has not been handed to the state machine yet.
-    unloaded_parts: Vec<Vec<u8>>,
+    unloaded_parts: VecDeque<Vec<u8>>,
     /// Whether any of this snapshot's data has been handed to the state machine.
     is_begun: bool,
 }
@@ -108,6 +109,14 @@ pub(super) struct Parts {
     pub are_last: bool,
 }
 
+/// A part of the leader's snapshot that has arrived, and is the next to be loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NextPart {
+    pub bytes: usize,
+    pub is_first: bool,
+    pub is_last: bool,
+}
+
 impl IncomingSnapshot {
     /// Starts receiving a snapshot from the leader of `term`. `last` is the last entry that the snapshot covers.
     pub(super) fn begin(term: Term, last: LogId) -> IncomingSnapshot {
@@ -118,7 +127,7 @@ impl IncomingSnapshot {
             term_starts: None,
             configuration: None,
             sent_at: Time::ZERO,
-            unloaded_parts: Vec::new(),
+            unloaded_parts: VecDeque::new(),
             is_begun: false,
         }
     }
@@ -170,20 +179,31 @@ impl IncomingSnapshot {
             None => None,
         };
         self.received_items = part.end;
-        self.unloaded_parts.push(part.items.clone());
+        self.unloaded_parts.push_back(part.items.clone());
         Ok(())
     }
 
-    /// Removes and returns the snapshot data that has arrived since the last call, if any.
-    pub(super) fn take_parts(&mut self) -> Option<Parts> {
+    /// Whether some parts were [taken](Self::take_parts), and the last one has not arrived.
+    pub(super) fn is_under_way(&self) -> bool {
+        self.is_begun && self.term_starts.is_none()
+    }
+
+    /// The oldest part that was not [taken](Self::take_parts) yet.
+    pub(super) fn next_part(&self) -> Option<NextPart> {
+        let is_last = self.term_starts.is_some() && self.unloaded_parts.len() == 1;
+        self.unloaded_parts.front().map(|items| NextPart { bytes: items.len(), is_first: !self.is_begun, is_last })
+    }
+
+    /// Removes and returns up to `count` of the parts that have arrived, if there are any.
+    pub(super) fn take_parts(&mut self, count: usize) -> Option<Parts> {
         if self.unloaded_parts.is_empty() {
             return None;
         }
         Some(Parts {
             last: self.last,
             are_first: !mem::replace(&mut self.is_begun, true),
-            items: mem::take(&mut self.unloaded_parts),
-            are_last: self.term_starts.is_some(),
+            items: self.unloaded_parts.drain(..count.min(self.unloaded_parts.len())).collect(),
+            are_last: self.term_starts.is_some() && self.unloaded_parts.is_empty(),
         })
     }
 }

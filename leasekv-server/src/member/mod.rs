@@ -33,6 +33,7 @@
 //! | `serving` | accepts and routes requests, and returns replies |
 //! | `steering` | handles an operator's commands |
 //! | `driving` | exchanges network messages and disk writes with the driver |
+//! | `memory` | what the driver must know and do when memory is short |
 //! | `turn` | the phases of a *turn*, which is one iteration of the event loop. **Begin here** |
 
 mod answering;
@@ -42,6 +43,7 @@ mod driving;
 pub mod forwarding;
 mod health;
 mod log;
+mod memory;
 mod message;
 pub mod options;
 pub(crate) mod peers;
@@ -50,7 +52,7 @@ mod serving;
 mod state;
 mod steering;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod turn;
 mod view;
 

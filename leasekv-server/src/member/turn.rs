@@ -307,6 +307,7 @@ impl Member {
 
     fn assert_invariants(&self) {
         assert!(self.core.applied() <= self.commit_index());
+        assert!(!(self.has_freed_keys() && self.is_leader()), "a leader has its keys");
         assert!(!self.keyspace().has_savepoint(), "between turns, the keys hold only committed data");
         let Member { core: Core { leadership, .. }, requests, .. } = self;
         assert!(!requests.has_proposed() || leadership.term().is_some(), "only a leader's requests are in the log");

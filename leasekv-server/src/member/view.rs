@@ -320,7 +320,7 @@ impl Member {
 
     /// Whether this member's keys are recent enough for `READONLY` connections.
     pub(crate) fn is_readable(&self, now: Time) -> bool {
-        self.has_served_version() && self.freshness.is_readable(self.consensus(), now)
+        self.has_served_version() && !self.has_freed_keys() && self.freshness.is_readable(self.consensus(), now)
     }
 
     /// Returns the leader's ID if this voter is degraded: its link to the leader is too poor to serve clients, while
@@ -348,9 +348,9 @@ impl Member {
         self.freshness.is_fresh(self.consensus(), now)
     }
 
-    /// Whether this member has installed the leader's snapshot, and has not caught up with the entries after it.
+    /// Whether this member has freed its keys for the leader's snapshot, or has installed it and not caught up since.
     pub(crate) fn is_behind_after_snapshot(&self) -> bool {
-        self.freshness.is_behind_after_snapshot()
+        self.has_freed_keys() || self.freshness.is_behind_after_snapshot()
     }
 
     /// The cluster's Unix time at `now`, in microseconds. Each call returns a later time than the previous one.

@@ -52,6 +52,11 @@ pub(crate) trait ProcessMemory: fmt::Debug + Send + Sync {
     /// Returns free memory to the system, so that the next figure does not count it.
     fn release(&self);
 
+    /// Whether the system would kill the process for taking `wanted` more bytes, even after it has returned free memory.
+    fn is_exhausted(&self, _wanted: usize) -> bool {
+        false
+    }
+
     /// The [room](Self::room) at which [`Threshold::Adding`] is reached.
     fn margin(&self) -> usize {
         0

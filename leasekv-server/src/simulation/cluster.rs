@@ -15,6 +15,7 @@ use super::event::Event;
 use super::health::SCRIPT_TIME;
 use super::limits::{Limits, pick_limits};
 use super::machine::Machine;
+use super::process::Process;
 use super::service::Disturbance;
 use super::system::network::{CLIENT_HOST, LARGE_BUFFER_BYTES, address};
 use super::system::{self, System, with_network};
@@ -324,6 +325,7 @@ impl Cluster {
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.
     pub(crate) fn note_turn(&mut self, index: usize) {
         self.note_service(index);
+        self.note_keys(index);
         if self.member(index).has_paced_entries() {
             self.coverage.count(Case::PacedEntries);
         }
@@ -351,6 +353,19 @@ impl Cluster {
         }
         if self.member(index).is_logging_outcome() && self.plan.has_faults && self.rng.random_bool(0.01 * density) {
             self.schedule(Duration::ZERO, Event::Interruption { index });
+        }
+    }
+
+    /// Makes a member free its keys for each snapshot if the run says so, and lets one that has done so read its files.
+    fn note_keys(&mut self, index: usize) {
+        let machine = &mut self.machines[index];
+        let member = &mut machine.process.as_mut().and_then(Process::node_mut).expect("it runs").member;
+        if self.limits.frees_keys {
+            member.always_free_keys();
+        }
+        if member.has_freed_keys() {
+            self.coverage.count(Case::FreedKeys);
+            system::with(|system| system.files.insert(index, machine.disk.files()));
         }
     }
 

@@ -88,6 +88,8 @@ pub(crate) enum Case {
     ReadAtCutOffLeaderWithLease,
     /// A newer command was refused, and has worked after the format upgrade.
     FormatUpgrade,
+    /// A member has freed its keys for a snapshot.
+    FreedKeys,
     /// A TTL was checked after a new leader had taken the time from times of day.
     TtlAfterDowntime,
 }

@@ -19,6 +19,8 @@ pub(crate) struct Limits {
     pub(crate) buffer_bytes: Option<usize>,
     /// The value of `tracking-table-max-keys`.
     pub(crate) tracked_keys: Option<usize>,
+    /// Whether members free their keys for each snapshot, as they do if two sets do not fit into their memory.
+    pub(crate) frees_keys: bool,
 }
 
 /// Picks the limits of a run. `has_large` says that its values have up to several megabytes.
@@ -66,5 +68,6 @@ pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256Plus
     limits.link_bytes = rng.random_bool(0.25).then(|| pick(&[2_000, 50_000], rng));
     limits.buffer_bytes = rng.random_bool(0.25).then(|| pick(&[16_000, 50_000], rng));
     limits.tracked_keys = rng.random_bool(0.2).then(|| pick(&[1, 3], rng));
+    limits.frees_keys = seed.is_some_and(|seed| seed % 3 > 0);
     (options, limits)
 }

@@ -128,6 +128,48 @@ def follower_resumes_in_full_store(trial: Trial) -> None:
 
 
 @scenario
+def members_start_after_values_have_grown(trial: Trial) -> None:
+    """The replay frees the short values and allocates the long ones, without the pauses in which a server defragments."""
+    cluster, crowd = trial.start()
+    filling = fill(crowd, Shape("string", 600), 0.55)
+    for server in cluster.servers:
+        await_own_snapshot(cluster, server)
+    filling.rewrite(crowd, size=1100)
+    trial.note(f"all members restart with {cluster.memory() // MIB} MiB of keys")
+    for server in cluster.servers:
+        cluster.stop(server)
+    cluster.revive()
+    cluster.await_service()
+    cluster.command("verify")
+
+
+@scenario
+def member_starts_with_too_little_memory(trial: Trial) -> None:
+    """It learns that from the leader's snapshot, and later from its own directory. Both times, the named limit works."""
+    cluster, crowd = trial.start()
+    follower, limit = cluster.followers()[0], 160 * MIB
+    cluster.may_exit = [follower]
+    leave_behind(trial, follower)
+    fill(crowd, Shape("string", 8 * KIB), 0.9)
+    for source in ("the leader's snapshot", "its directory"):
+        trial.note(f"{follower} cannot hold the keys of {source}")
+        cluster.exits.clear()
+        cluster.group(follower).set_limit(limit)
+        cluster.start(follower)
+        last_lines = cluster.wait_for(f"{follower} to exit", lambda: cluster.exits)[0].last_lines
+        cluster.stop(follower)
+        named = re.search(r"cannot hold the keys.* at least (\d+) MiB", last_lines)
+        if not named or not limit < int(named[1]) * MIB < 1.25 * LIMIT:
+            raise Violation(f"no fitting size is named:\n{last_lines}")
+        trial.note(f"it starts with the {named[1]} MiB that it has named")
+        cluster.group(follower).set_limit(int(named[1]) * MIB)
+        cluster.may_exit = []
+        catch_up(cluster, follower)
+        cluster.stop(follower)
+        cluster.may_exit = [follower]
+
+
+@scenario
 def worker_reads_full_queue(trial: Trial) -> None:
     cluster, crowd = trial.start()
     queue = Shape("stream", 200, None)
@@ -306,7 +348,7 @@ def slow_follower_receives_a_snapshot(trial: Trial) -> None:
     for number in [*range(filling.batches)] * 2:
         start = time.monotonic()
         require(filling.send(crowd, number), "an overwrite got OOM")
-        # A member that lacks memory aborts all transfers after 20 s. The leader must not wait for that.
+        # The leader must abort the transfer, and not make the writes wait for its end.
         require(time.monotonic() < start + 15, f"overwrites have waited {time.monotonic() - start:.0f} s")
     status = cluster.status()
     require(names_size_above(status, LIMIT), f"status names no limit that would suffice:\n{status}")

@@ -344,6 +344,11 @@ impl<C: Storable> Disk<C> {
         }
     }
 
+    /// A handle to the directory's files as they change, and their owner.
+    pub fn files(&self) -> (SimulatedDisk, DirectoryOwner) {
+        (self.files.clone(), self.owner())
+    }
+
     /// Replaces the directory by an old copy. The replica must not be running.
     pub fn restore(&mut self, copy: OldCopy<C>) {
         OldCopy { files: self.files, durable: self.durable, maybe_durable: self.maybe_durable } = copy;

@@ -39,6 +39,9 @@ impl<C: Command> Core<C> {
             known_incarnations,
             is_newcomer,
             may_bootstrap,
+            // The model checker's replicas never lack memory.
+            has_state: _,
+            takes_data: _,
             snapshot,
             is_snapshot_new,
             transfer_term,

@@ -35,6 +35,16 @@ pub(in crate::consensus) struct Retention {
     pub max_bytes: usize,
 }
 
+/// A follower that has not caught up with its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FollowerLag {
+    pub id: Id,
+    /// Whether the leader holds a snapshot for it, or the entries after one.
+    pub is_catching_up: bool,
+    /// Whether the leader has no quorum without it.
+    pub is_needed: bool,
+}
+
 /// One follower, from the beginning of a snapshot's transfer until it has caught up.
 #[derive(Clone, Copy, Debug)]
 struct CatchUp {
@@ -109,6 +119,37 @@ impl CatchUps {
         retention
     }
 
+    pub(in crate::consensus) fn lagging<C: Command>(
+        &self,
+        core: &Core<C>,
+        replicator: &Replicator,
+    ) -> Vec<FollowerLag> {
+        let timeout = core.options.timing.election_timeout;
+        let takes_entries =
+            |it: &Progress| it.is_replicating() && !it.contact.is_silent(core.listened_until(), timeout);
+        let lagging = replicator.followers().filter(|(_, it)| !it.is_replicating() || is_behind(core, it));
+        let describe = |(id, progress): (Id, &Progress)| {
+            let counts = |other| other != id && replicator.find(other).is_none_or(takes_entries);
+            let is_catching_up = progress.transfer().is_some() || self.followers.contains_key(&id);
+            FollowerLag { id, is_catching_up, is_needed: core.members.is_voter(id) && !core.members.is_quorum(counts) }
+        };
+        lagging.map(describe).collect()
+    }
+
+    pub(in crate::consensus) fn withhold(&mut self, replicator: &mut Replicator, id: Id, is_withheld: bool) {
+        let Some(progress) = replicator.find_mut(id) else {
+            return;
+        };
+        progress.is_snapshot_withheld = is_withheld;
+        if is_withheld {
+            if progress.transfer().is_some() {
+                progress.state = State::Probe { is_refused: false };
+            }
+            replicator.awaiting_snapshot.remove(&id);
+            self.followers.remove(&id);
+        }
+    }
+
     fn count_appended<C: Command>(&mut self, core: &Core<C>) {
         let counted = std::mem::replace(&mut self.counted_through, core.log.last_index());
         for catch_up in self.followers.values_mut() {
@@ -137,17 +178,6 @@ impl CatchUps {
             *catch_up = new;
         }
         catch_up.snapshot_bytes = transfer.sent_bytes;
-    }
-}
-
-impl Replicator {
-    pub(in crate::consensus) fn abort_transfers(&mut self) -> Vec<Id> {
-        let mut aborted = Vec::new();
-        for (id, progress) in self.followers.iter_mut().filter(|(_, progress)| progress.transfer().is_some()) {
-            progress.state = State::Probe { is_refused: false };
-            aborted.push(*id);
-        }
-        aborted
     }
 }
 

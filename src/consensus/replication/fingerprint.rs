@@ -53,6 +53,8 @@ impl Progress {
             window: _,
             lost_windows: _,
             backed_off_at: _,
+            // They never lack memory, either.
+            is_snapshot_withheld: _,
         } = self;
         (matched, next, sent_through, sent_commit, has_backlog).hash(hasher);
         let interval = timing.heartbeat_interval;

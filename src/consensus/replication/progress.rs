@@ -52,6 +52,8 @@ pub(crate) struct Progress {
     pub lost_windows: u32,
     /// When `next` was last moved back. On a reliable link, refusals of earlier appends are no news.
     pub backed_off_at: Time,
+    /// Whether the follower must do without a snapshot for now, because the leader lacks the memory for one.
+    pub is_snapshot_withheld: bool,
 }
 
 impl Progress {
@@ -68,6 +70,7 @@ impl Progress {
             window: Window::default(),
             lost_windows: 0,
             backed_off_at: Time::ZERO,
+            is_snapshot_withheld: false,
         }
     }
 
@@ -88,7 +91,8 @@ impl Progress {
     /// `timeout` is the response timeout.
     pub(crate) fn wants_entries(&self, now: Time, last: Index, timeout: Duration) -> bool {
         match self.state {
-            State::Probe { .. } => self.contact.awaiting_since.is_none(),
+            // A follower that must do without its snapshot would refuse each append at once.
+            State::Probe { .. } => self.contact.awaiting_since.is_none() && !self.is_snapshot_withheld,
             State::Replicate if self.has_backlog => self.contact.awaiting_since.is_none(),
             State::Replicate => self.next <= last && !self.contact.is_silent(now, timeout),
             // A follower gets no entries while it is receiving a snapshot.

@@ -387,10 +387,13 @@ impl Forwarding {
         self.send_requests(core, clients);
         self.answer_read_index_requests(core, clients, reads);
         let keyspace = core.keyspace();
-        self.origin.answer_ready_reads(core.applied(), keyspace, clients);
+        // Reads wait while the keys are freed for the leader's snapshot.
+        if !keyspace.has_freed_keys() {
+            self.origin.answer_ready_reads(core.applied(), keyspace, clients);
+        }
         if let Some(connection) = self.time_used_up_by.take() {
             self.origin.postpone_expensive_reads(connection);
-        } else {
+        } else if !keyspace.has_freed_keys() {
             while let Some(connection) = self.origin.next_expensive_reader().filter(|_| reads.has_time()) {
                 reads.timed(true, keyspace, || self.origin.run_expensive_read(keyspace, clients));
                 self.time_used_up_by = (!reads.has_time()).then_some(connection);
@@ -557,6 +560,7 @@ impl Forwarding {
         // A follower whose disk does not work stops getting entries, because the leader limits how many unacknowledged
         // entries it sends. Its data then becomes stale.
         let is_stale_from_disk = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
+        let has_keys = !core.keyspace().has_freed_keys();
         let awaits_time = !core.consensus.is_leader() && !self.freezes.knows_time;
         let situation = Situation {
             has_leader: self.is_linked,
@@ -564,7 +568,7 @@ impl Forwarding {
             // entries, so it counts as fresh even before its first commit since startup.
             is_fresh: is_fresh && !awaits_time && core.has_served_version()
                 || core.consensus.is_leader() && !has_caught_up,
-            can_serve: has_caught_up && core.has_served_version() && !is_stale_from_disk,
+            can_serve: has_caught_up && core.has_served_version() && !is_stale_from_disk && has_keys,
             has_stalled_request: self.origin.first_arrival().is_some_and(has_timed_out),
             is_degraded: self.health.leader_if_degraded().is_some(),
             must_close_after_freeze: self.freezes.must_close(core),
@@ -603,7 +607,7 @@ impl Forwarding {
     /// next probe is due. `None` if forwarding is idle.
     pub(super) fn deadline(&self, core: &Core, clients: &Clients) -> Option<Time> {
         let Forwarding { origin, probe_at, .. } = self;
-        if origin.next_expensive_reader().is_some() {
+        if origin.next_expensive_reader().is_some() && !core.keyspace().has_freed_keys() {
             return Some(core.now());
         }
         (self.is_in_use(clients) && core.has_served_version()).then_some(*probe_at)

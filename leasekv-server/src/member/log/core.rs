@@ -9,6 +9,8 @@ use super::batch::Batch;
 use super::log_time::LogTime;
 use super::observer::ApplyObserver;
 use super::progress::Progress;
+use super::receiving::{Keys, Receiving};
+use super::sending::Sending;
 use super::store::{ApplyHooks, Store};
 use crate::member::options::Options;
 use crate::member::peers::handshake::DiskState;
@@ -46,6 +48,8 @@ pub(crate) struct Core {
     pub consensus: Consensus<Batch>,
     pub leadership: Leadership,
     pub store: Store,
+    pub receiving: Receiving,
+    pub(super) sending: Sending,
     /// The estimate of the cluster-wide clock by which keys expire.
     pub log_time: LogTime,
     /// When the log last made progress. Commit timeouts count from then.
@@ -80,6 +84,8 @@ impl Core {
             consensus,
             leadership,
             store,
+            receiving: Receiving::default(),
+            sending: Sending::default(),
             log_time,
             progress,
             apply_time: Duration::ZERO,
@@ -151,9 +157,9 @@ impl Core {
         self.log_time.to_unix_us(ticks.take(now_us))
     }
 
-    /// Whether there are committed entries that are not applied yet.
+    /// Whether the keyspace lacks committed entries: they are not applied yet, or the keys are [freed](super::receiving).
     pub(crate) fn is_behind(&self) -> bool {
-        self.store.applied < self.consensus.log().commit_index()
+        self.store.applied < self.consensus.log().commit_index() || self.keyspace().has_freed_keys()
     }
 
     /// Whether the whole log is applied, so that no entry is in flight.
@@ -240,18 +246,21 @@ impl Core {
     }
 
     pub(crate) fn compact(&mut self) {
+        self.fit_followers_into_memory();
         self.store.compact(&mut self.consensus, self.options.log_bytes);
     }
 
     pub(crate) fn take_snapshot(&mut self) {
-        self.store.take_snapshot(&mut self.consensus);
+        if self.receiving.keys == Keys::Present {
+            self.store.take_snapshot(&mut self.consensus);
+        }
     }
 
     /// Loads the parts of a snapshot that have arrived. Returns whether the snapshot is complete, and has replaced the
     /// keyspace.
     pub(crate) fn install_snapshot(&mut self) -> bool {
         let applied = self.store.applied;
-        self.store.install_snapshot(&mut self.consensus);
+        self.receive_snapshot();
         let has_skipped = self.store.applied != applied;
         if has_skipped {
             self.progress.note(self.consensus.now());

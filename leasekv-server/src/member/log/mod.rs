@@ -9,6 +9,8 @@
 //! | `progress` | measures how long requests have waited for a commit |
 //! | `core` | the state that all components share: the log, the keyspace, and who leads |
 //! | `snapshot_room` | postpones entries that would not fit into memory beside a snapshot |
+//! | `receiving` | frees a follower's keys if the leader's snapshot does not fit beside them |
+//! | `sending` | aborts the leader's snapshots for slow followers if writes need their memory |
 //! | `divergence` | detects a leader that would overwrite committed entries |
 //! | `format` | decides when the log switches to a later version |
 //! | `backlog` | estimates when the leader's messages arrived, if they have waited unread |
@@ -28,6 +30,8 @@ mod observer;
 mod pacing;
 mod progress;
 mod reads;
+mod receiving;
+mod sending;
 mod snapshot_room;
 mod store;
 mod transit;

@@ -4,13 +4,17 @@
 //! can thus double the memory. The leader cannot refuse it, because each member takes its snapshots at other times. But
 //! the copy goes away by itself once it is written, and waiting for that changes no result.
 //!
-//! A copy that others read may stay for hours. So after [`MAX_WAIT`], backups, checkpoints and the transfers of snapshots
-//! are aborted. Only a snapshot for the member's own disk is awaited to its end.
+//! A copy that others read may stay for hours. So after [`MAX_WAIT`], backups and checkpoints are aborted. Transfers
+//! of snapshots have [their own rule](super::sending). A snapshot for the member's own disk is awaited to its end.
+//!
+//! Without any copy, waiting gains nothing. If the system would kill the process for the next entry, the member exits instead,
+//! and says what it needs.
 
 use std::time::Duration;
 
 use super::batch::Record;
 use super::core::Core;
+use super::receiving::Keys;
 use leasekv::consensus::Time;
 
 const MAX_WAIT: Duration = Duration::from_secs(20);
@@ -20,33 +24,55 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl Core {
     /// Whether the [next](Self::next_to_apply) entry must not be applied yet.
     pub(crate) fn must_wait_for_copy(&mut self) -> bool {
+        if self.receiving.keys != Keys::Present {
+            return true;
+        }
         let (log, next, part_bytes) = (self.consensus.log(), self.store.applied.next(), self.options.entry_bytes);
-        let must_wait = self.store.keyspace.must_wait_for_copy(|keyspace| {
+        let entry_bytes = log.entry(next).map_or(0, |entry| entry.size_bound());
+        let mut must_wait = self.store.keyspace.must_wait_for_copy(|keyspace| {
             let batch = log.entry(next).and_then(|entry| entry.command());
             batch.map_or(0, |batch| match batch.part() {
                 Some((Record::LastPart(earlier), _)) => (earlier as usize + 1).saturating_mul(part_bytes),
                 _ => keyspace.unshared_bytes(batch.writes()),
             })
         });
+        if !must_wait && self.are_keys_too_large(entry_bytes) {
+            must_wait = true;
+            if !self.has_copy() {
+                self.receiving.keys = Keys::TooLarge(self.keyspace().shortage(0));
+            }
+        }
         let now = self.consensus.now();
         self.store.waiting_since = must_wait.then(|| self.store.waiting_since.unwrap_or(now));
         if must_wait {
             // As during a long command, the requests in flight do not time out.
             self.progress.note(now);
         }
-        if self.has_waited_too_long() {
-            self.store.abort_transfers(&mut self.consensus);
-        }
         must_wait
     }
 
-    /// Whether an entry has waited for so long that the copies of the keys must be given up.
+    /// Whether the process cannot take `wanted` more bytes, and the keys may be the reason. They take up to five times their
+    /// count. Beside fewer keys, requests have filled the process, and applying entries is what ends those.
+    fn are_keys_too_large(&mut self, wanted: usize) -> bool {
+        let keyspace = &mut self.store.keyspace;
+        keyspace.is_out_of_memory(wanted) && keyspace.process().is_some_and(|it| keyspace.bytes() >= it.limit() / 8)
+    }
+
+    /// Whether the copies of the keys must be given up: an entry has waited for long, or the leader's snapshot waits.
     pub(crate) fn has_waited_too_long(&self) -> bool {
-        self.store.waiting_since.is_some_and(|since| self.now().since(since) >= MAX_WAIT)
+        self.receiving.awaits_copies
+            || self.store.waiting_since.is_some_and(|since| self.now().since(since) >= MAX_WAIT)
     }
 
     /// When to check again whether the next entry can be applied. `None` unless it waits.
     pub(crate) fn next_check_of_copy(&self) -> Option<Time> {
-        self.store.waiting_since.map(|_| self.now() + PAUSE)
+        match self.receiving.keys {
+            _ if self.receiving.awaits_copies => Some(self.now() + PAUSE),
+            Keys::Present => self.store.waiting_since.map(|_| self.now() + PAUSE),
+            Keys::Freed { .. } if self.needs_keys() => Some(self.now() + PAUSE),
+            // Only a message can bring the keys back.
+            Keys::Freed { .. } | Keys::Counting { .. } => Some(Time::NEVER),
+            Keys::TooLarge(_) => Some(self.now()),
+        }
     }
 }

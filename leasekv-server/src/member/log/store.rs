@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use ::log::{Level, info, log, warn};
+use ::log::{Level, info, log};
 use smallvec::SmallVec;
 
 use super::batch::{Batch, Record};
@@ -72,7 +72,7 @@ pub(crate) struct Store {
     pub checkpoint: Option<Checkpoint>,
     /// Since when the next entry waits for the copies of the keys to be freed.
     pub waiting_since: Option<Time>,
-    compactor: Compactor<Keyspace>,
+    pub(super) compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
     /// Whether the last compaction stopped early to keep its turn short, and left entries to free.
@@ -176,12 +176,6 @@ impl Store {
         if self.applied > consensus.snapshot_last().index {
             let state = self.compactor.copy(&self.keyspace);
             self.compactor.set_snapshot(consensus, self.applied, state);
-        }
-    }
-
-    pub(crate) fn abort_transfers(&self, consensus: &mut Consensus<Batch>) {
-        for id in self.compactor.abort_transfers(consensus) {
-            warn!("aborting the snapshot for member {id}, because writes wait for its memory: raise the memory limit");
         }
     }
 

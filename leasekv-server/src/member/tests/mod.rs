@@ -7,6 +7,7 @@ pub(super) mod machines;
 mod memory;
 mod outcomes;
 mod read_index;
+pub(crate) mod shortage;
 mod ttls;
 
 use super::{Batch, Member};

@@ -30,6 +30,10 @@ pub(super) struct Local {
     /// Deleted keys and elements whose memory is not freed yet.
     pub(super) garbage: Garbage,
     pub(super) reclaiming: Reclaiming,
+    /// The nominal size that the keys had, if they were [freed](super::Keyspace::free_keys).
+    pub(super) freed_bytes: Option<usize>,
+    /// The room that the process had after the last [`reclaim`](super::Keyspace::reclaim).
+    pub(super) reclaimed_room: Option<isize>,
     pub(super) calls: CallRecorder,
     pub(super) flushes: Vec<Flush>,
     /// Whether a request has reached the time limit since the member has last asked.
@@ -51,6 +55,8 @@ impl Local {
             expired_before,
             garbage,
             reclaiming,
+            freed_bytes: _,
+            reclaimed_room: _,
             calls: _,
             flushes: _,
             has_reached_time_limit: _,

@@ -10,11 +10,13 @@
 //! | `local` | the state that is this member's own |
 //! | `moment` | the time and the random numbers of a single request |
 //! | `room` | decides whether the process has the memory for plain writes |
+//! | `capacity` | what to do when the process can hardly hold the keys |
 //! | `reclaiming` | frees the keys of dropped copies, and defragments the heap |
 //! | `observing` | records changed keys and the calls of scripts, on request |
 //! | `commands` | what each command does to a database |
 //! | `execution` | runs requests: single commands, transactions, scripts and trials |
 
+mod capacity;
 pub(super) mod commands;
 #[cfg(test)]
 mod dialogue_tests;
@@ -37,6 +39,7 @@ mod tests;
 #[cfg(test)]
 mod token_tests;
 
+pub(crate) use capacity::Shortage;
 pub(crate) use clock::Clock;
 pub(crate) use commands::streams;
 pub(crate) use execution::padding_bytes;
@@ -256,9 +259,11 @@ impl Keyspace {
         self.len() == 0
     }
 
-    /// The [nominal size](Self::key_bytes) of the keyspace, with tokens, scripts and libraries.
+    /// The [nominal size](Self::key_bytes) of the keyspace, with tokens, scripts and libraries. It includes
+    /// [freed](Self::free_keys) keys, because the disk still has those.
     pub fn bytes(&self) -> usize {
         self.key_bytes()
+            + self.local.freed_bytes.unwrap_or(0)
             + self.replicated.tokens.bytes()
             + self.replicated.scripts.bytes()
             + self.replicated.libraries.bytes()
@@ -348,6 +353,7 @@ impl Keyspace {
     /// Like [`freeze`](Self::freeze), for a copy that another thread drops. [`free_some`](Self::free_some) then frees its
     /// keys, because the allocator would keep what that thread frees in this thread's pages.
     pub(crate) fn lend(&self) -> Frozen {
+        assert!(!self.has_freed_keys(), "a backup or a checkpoint of freed keys would be empty");
         Frozen::new(&self.replicated, self.local.reclaiming.owner(true))
     }
 

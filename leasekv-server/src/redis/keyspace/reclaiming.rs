@@ -92,6 +92,11 @@ impl Reclaiming {
         (self.last_expected, self.high_count) = (expected, 0);
     }
 
+    /// Begins to defragment, whatever the sizes are.
+    pub(super) fn begin(&mut self) {
+        self.next = Some(Cursor::default());
+    }
+
     /// Whether a copy of the keys is in use, or is not freed yet.
     pub(super) fn has_copy(&self) -> bool {
         Arc::weak_count(&self.returned) > 0 || !lock(&self.returned).is_empty()

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::kernel::{read_status, size_in};
+use super::kernel::{self, read_status, size_in};
 use super::machine::{MemoryLimits, advised_limit};
 use super::sharing::SharedLimit;
 use crate::redis::request_limits::{KeyCapacity, LONG_ALLOCATION_BYTES, ProcessMemory, Threshold, threshold_step};
@@ -251,6 +251,14 @@ impl ProcessMemory for Gauge {
         let mapped = MemoryLimits { resident: None, ..state.limits };
         mapped.least()?;
         Some(state.sizes.room(0, mapped, self.at_start).saturating_sub_unsigned(key_bytes))
+    }
+
+    fn is_exhausted(&self, wanted: usize) -> bool {
+        let is_at_limit = || self.limits().resident.is_some_and(|limit| kernel::is_about_to_kill(limit, wanted));
+        self.room(wanted, false) < wanted.cast_signed() && is_at_limit() && {
+            self.release();
+            is_at_limit()
+        }
     }
 
     fn release(&self) {

@@ -40,6 +40,7 @@ use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::identity::{self, Identity};
+use crate::server::storage::replay::reloading;
 use leasekv::consensus::{Envelope, Index, LogId, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
@@ -350,7 +351,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// If the disk has failed, or if this member has lost files and the other members work without it.
+    /// If the disk has failed, if this member cannot hold its keys, or if it has lost files and the others work without it.
     pub(crate) fn step(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
@@ -375,6 +376,9 @@ impl Node {
         self.member.set_disk_room(room);
         self.member.sync_with_peers(now, &mut self.peers);
         before_work(self);
+        if self.pending_peers_write.is_none() || self.member.shortage().is_some() {
+            reloading::advance(&mut self.member, &self.identity, &self.directory)?;
+        }
         let wall = system::unix_time().as_millis();
         let clock = self.clock;
         let clock = || clock.now();
@@ -423,7 +427,7 @@ impl Node {
     /// Whether this member has lost files, and the others cannot commit without it. Its memory may then hold the last
     /// copy of the data.
     pub(crate) fn may_hold_last_copy(&self) -> bool {
-        self.directory.has_lost_files() && !self.peers.are_others_a_majority()
+        self.directory.has_lost_files() && !self.peers.are_others_a_majority() && !self.member.has_freed_keys()
     }
 
     /// The time since the disk last made progress, while writes are pending. Zero if no write is pending.

@@ -180,7 +180,7 @@ impl Cache {
 
     fn check(&self, cluster: &mut Cluster, id: ConnectionId) {
         let (member, term) = (cluster.connections[id].member, cluster.term_at(id));
-        if !cluster.has_got_all(id) {
+        if !cluster.has_got_all(id) || cluster.member(member).has_freed_keys() {
             return;
         }
         for (key, (cached, read_in)) in &self.values {

@@ -1,6 +1,8 @@
 //! A follower returns under steady writes and needs a snapshot: how many it gets, when it is ready, and how much log the
 //! leader keeps for it. All sizes are a 256th of the real ones.
 
+mod short_memory;
+
 use std::cell::RefCell;
 use std::time::Duration;
 

@@ -19,7 +19,9 @@ pub(super) mod network;
 mod sockets;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,8 @@ use rand::{RngExt, SeedableRng};
 
 use crate::redis::Stopwatch;
 use crate::server::process::system::Pause;
+use leasekv::disk::DirectoryOwner;
+use leasekv::disk::simulated::SimulatedDisk;
 use leasekv::machine::clock::{Clock, TRUE_RATE_PPB, TimeOfDay};
 use network::{CLIENT_HOST, Network};
 
@@ -66,12 +70,21 @@ pub(super) struct System {
     stopwatch_tick: Duration,
     /// The thread that a server has just started.
     pub(super) new_thread: Option<Tick>,
+    /// The files of the machines whose members have freed their keys.
+    pub(super) files: BTreeMap<usize, (SimulatedDisk, DirectoryOwner)>,
 }
 
 impl System {
     pub(super) fn new(seed: u64, stopwatch_tick: Duration) -> System {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        System { network: Network::new(rng.random()), host: Host::CLIENTS, rng, stopwatch_tick, new_thread: None }
+        System {
+            network: Network::new(rng.random()),
+            host: Host::CLIENTS,
+            rng,
+            stopwatch_tick,
+            new_thread: None,
+            files: BTreeMap::new(),
+        }
     }
 
     /// Returns the true time, and charges `work`.
@@ -126,6 +139,14 @@ pub(crate) fn unix_time() -> Duration {
 /// The process seems huge in every third second, so that it defragments its keys.
 pub(crate) fn resident_bytes() -> Option<u64> {
     Some(u64::from(time_since_boot().as_secs().is_multiple_of(3)) << 40)
+}
+
+/// A copy of this machine's files, and the owner that the simulated disk has written into them.
+pub(crate) fn own_files(_: &Path, _: DirectoryOwner) -> (SimulatedDisk, DirectoryOwner) {
+    with(|system| {
+        let (files, owner) = &system.files[&system.host.index];
+        (files.copy(0), *owner)
+    })
 }
 
 pub(crate) fn stopwatch() -> Stopwatch {

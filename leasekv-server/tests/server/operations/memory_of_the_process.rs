@@ -327,6 +327,29 @@ fn a_pop_or_a_copy_of_a_whole_large_collection_gets_oom_and_smaller_pops_empty_i
     }
 }
 
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_follower_that_has_missed_a_rewrite_of_all_keys_frees_its_own_and_returns() {
+    let mut cluster = limited(3);
+    let (mut client, follower) = (cluster.patient_client(), (cluster.leader() + 1) % 3);
+    let mut write_all = |letter: &str| {
+        let value = letter.repeat(20_000);
+        for part in 0..120 {
+            assert_eq!(pipeline(&mut client, &format!("SET k{part}-# {value}"), 100), vec![Value::ok(); 100]);
+        }
+    };
+    write_all("a");
+    wait_until("it has the keys", || cluster.standalone_client(follower).try_submit(&["GET", "k119-99"]).ok());
+    cluster.kill(follower);
+    write_all("b");
+    cluster.restart(follower);
+    cluster.await_log(follower, "freeing this member's keys");
+    assert_healthy(&cluster);
+    let mut reader = cluster.standalone_client(follower);
+    assert_eq!(reader.submit_line("DBSIZE"), Value::Integer(12_000));
+    assert_eq!(reader.submit_line("GETRANGE k0-0 0 2"), Value::bulk("bbb"));
+}
+
 fn begin_backup(cluster: &Cluster) -> (Child, ChildStdout) {
     let mut dump = child::command(PROGRAM);
     dump.args(["--dump", "--at", &cluster.running_addresses()]).stdout(Stdio::piped());
@@ -372,6 +395,7 @@ fn a_backup_and_a_snapshot_that_keep_writes_waiting_are_aborted() {
     let began = Instant::now();
     assert_eq!(pipeline(&mut client, "APPEND k# y", 15), vec![Value::Integer(16_000_001); 15]);
     assert!(began.elapsed() >= MAX_WAIT);
+    cluster.await_log(leader, "aborting the snapshot");
     cluster.await_log(leader, "aborting backups");
     io::copy(&mut backup, &mut io::sink()).expect("the rest of the backup");
     assert!(!dump.wait().expect("a child").success());

@@ -5,6 +5,7 @@ use std::ffi::{c_int, c_void};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -17,6 +18,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::Pause;
 use crate::redis::Stopwatch;
+use crate::server::storage::read_only::ReadOnly;
+use leasekv::disk::DirectoryOwner;
 
 pub(crate) use crate::server::process::kernel::{keep_alive, resident_bytes};
 pub(crate) use crate::server::process::signals::Signals;
@@ -28,6 +31,11 @@ pub(crate) use rand::random;
 
 /// The backlog passed to `listen`. The operating system may lower it.
 const LISTEN_BACKLOG: i32 = 4_096;
+
+/// A view of this server's data directory that ignores all writes, and the `owner` that its files name.
+pub(crate) fn own_files(path: &Path, owner: DirectoryOwner) -> (ReadOnly<'_>, DirectoryOwner) {
+    (ReadOnly(path), owner)
+}
 
 /// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
 ///

@@ -45,6 +45,9 @@ fn check_delivery(cluster: &Cluster, id: ConnectionId, last: &mut Option<u64>) -
     if !is_confirmed || !cluster.has_got_all(id) || last.is_none() && !cluster.is_fresh(index) {
         return Ok(());
     }
+    if cluster.member(index).has_freed_keys() {
+        return Ok(());
+    }
     let applied = applied_value(cluster.member(index));
     match *last.get_or_insert(applied) {
         last if last == applied => Ok(()),
