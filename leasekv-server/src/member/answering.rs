@@ -46,6 +46,8 @@ pub(super) struct Answering<'m> {
     pub now_ms: u64,
     /// Whether this member has caught up with a leader since its start.
     pub has_caught_up: bool,
+    /// Whether the entry was in this member's directory at its start, and so is older than all of its clients.
+    pub predates_start: bool,
     pub readers: Readers,
 }
 
@@ -145,7 +147,7 @@ impl ApplyHooks for Answering<'_> {
             // messages, which may predate the current subscriptions. Do not count the expired keys either, because the
             // previous process has already counted them.
             None if !self.has_caught_up => {
-                keyspace.channels().drop_old_messages();
+                keyspace.channels().drop_old_messages(self.predates_start);
                 keyspace.forget_expired_keys();
             }
             None => {}

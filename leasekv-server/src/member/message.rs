@@ -88,10 +88,11 @@ pub enum Message {
     /// applied. Release 0.11.0 never sends it.
     #[serde(skip)]
     Applied(Index),
-    /// To the leader: the writes in this run that come from closed connections, from each connection's first script on.
-    /// Each has its number and its connection, and the numbers ascend.
+    /// To the leader: the writes in this run that come from closed connections, from each connection's first script or
+    /// write in `given_up` on. Each has its number and its connection, and the numbers ascend. `given_up` has the numbers
+    /// of those whose clients have timed out. Release 0.12.0 neither sends nor reads it.
     #[serde(skip)]
-    OfClosed { run: u64, writes: Vec<(u64, u64)> },
+    OfClosed { run: u64, writes: Vec<(u64, u64)>, given_up: Vec<u64> },
 }
 
 /// Forwarded requests with consecutive numbers. The sender counts from 0 in each *run*, and `run` is that run's ID.
@@ -136,7 +137,7 @@ impl Message {
             Message::PaddedEcho { term, number } => &empty(term, 3, number, vec![0; PADDING_BYTES]),
             Message::FormerTime { term, ms } => &empty(term, 4, ms, Vec::new()),
             Message::Applied(index) => &empty(Term(0), 5, index.0, Vec::new()),
-            Message::OfClosed { run, ref writes } => {
+            Message::OfClosed { run, ref writes, .. } => {
                 let numbers = writes.iter().flat_map(|&(number, from)| [number, from]);
                 &empty(Term(0), 6, run, numbers.flat_map(u64::to_le_bytes).collect())
             }
@@ -148,6 +149,7 @@ impl Message {
                 Appendix::Restricted(tracked.into(), Cow::Borrowed(restrictions))
             }
             Message::Parcel(Parcel { tracked, .. }) if !tracked.is_empty() => Appendix::Tracked(tracked.into()),
+            Message::OfClosed { given_up, .. } if !given_up.is_empty() => Appendix::Tracked(given_up.into()),
             _ => return postcard::to_extend(carrier, to),
         };
         postcard::to_extend(&(carrier, appendix), to)
@@ -177,7 +179,7 @@ impl Message {
             (true, 6) => {
                 let pairs = parcel.writes.as_chunks().0.as_chunks().0.iter();
                 let writes = pairs.map(|[number, from]| (u64::from_le_bytes(*number), u64::from_le_bytes(*from)));
-                Message::OfClosed { run, writes: writes.collect() }
+                Message::OfClosed { run, writes: writes.collect(), given_up: parcel.tracked }
             }
             _ => Message::Parcel(parcel),
         })
@@ -247,8 +249,8 @@ mod tests {
 
     #[test]
     fn messages_that_0_11_0_lacks_are_parcels_without_requests_which_it_ignores() -> postcard::Result<()> {
-        for message in [Message::Applied(Index(77)), Message::OfClosed { run: 9, writes: vec![(1, u64::MAX), (4, 2)] }]
-        {
+        let closed = |given_up| Message::OfClosed { run: 9, writes: vec![(1, u64::MAX), (4, 2)], given_up };
+        for message in [Message::Applied(Index(77)), closed(vec![]), closed(vec![4])] {
             let bytes = message.encode(Vec::new())?;
             assert!(matches!(postcard::from_bytes(&bytes)?, Message::Parcel(parcel) if parcel.items.is_empty()));
             assert_eq!(Message::decode(&bytes)?, message);

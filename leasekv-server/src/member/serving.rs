@@ -41,6 +41,8 @@ use leasekv::id::Id;
 enum Route {
     /// Discard the request, because its connection has been closed.
     Drop,
+    /// Discard the write and close its connection, because its client has [given up](super::clients::GivenUp).
+    Close,
     /// Queue the request behind the paused reads of its connection. A read is *paused* until the client has received
     /// its earlier replies.
     Pause,
@@ -83,7 +85,7 @@ impl Member {
         wants_reply: bool,
         args: &[&[u8]],
     ) {
-        let mut request = Submitted::new(request, interest, requester);
+        let mut request = Submitted { wants_reply, ..Submitted::new(request, interest, requester) };
         if self.turns_dropping_scripts > 0
             && self.clients.is_half_closed(request.connection)
             && request.spec.has_script(args)
@@ -161,6 +163,7 @@ impl Member {
         let Member { core, clients, requests, .. } = self;
         match route {
             Route::Drop => {}
+            Route::Close => clients.close_in_any_state(request.connection),
             Route::Pause => clients.paused.push(request, args),
             Route::Read | Route::ReadStale => self.read(&request, args),
             Route::RefuseStale => clients.refuse(&request, &Error::LOADING),
@@ -194,6 +197,9 @@ impl Member {
         // Closing the connection has dropped its earlier requests, so no later one may run.
         if self.clients.replies.is_closed(request.connection) {
             return Route::Drop;
+        }
+        if self.forwarding.given_up.drops(request) {
+            return Route::Close;
         }
         if self.clients.paused.has(request.connection) {
             return Route::Pause;
@@ -396,12 +402,34 @@ impl Member {
     }
 
     /// Records that the other side has closed a connection, at least for sending. Its requests still run, except for
-    /// its scripts while another request has just reached the time limit. The driver must later report the
-    /// [disconnect](Self::note_client_disconnected).
+    /// its scripts while another request has just reached the time limit, and unless it has
+    /// [given up](Self::note_given_up). The driver must later report the [disconnect](Self::note_client_disconnected).
     pub(crate) fn note_half_closed(&mut self, connection: ConnectionId) {
         if self.clients.note_half_closed(connection) {
             self.forwarding.has_closings |= self.clients.has_waiting(connection);
         }
+    }
+
+    /// Records that the driver has polled its sockets. Call this before passing in what the poll has found.
+    pub(crate) fn note_poll(&mut self, now: Time) {
+        self.forwarding.given_up.note_poll(now);
+    }
+
+    /// A time before which the events that the last poll has found did not happen.
+    pub(crate) fn earliest_event(&self) -> Time {
+        self.forwarding.given_up.earliest_event()
+    }
+
+    /// Records that a client has waited for a reply, and has then closed its connection, at `closed_at` or later.
+    /// `is_final` means that the driver will submit no more of its requests.
+    pub(crate) fn note_given_up(&mut self, connection: ConnectionId, closed_at: Time, is_final: bool) {
+        self.forwarding.given_up.add(connection, closed_at, is_final);
+        self.forwarding.has_closings |= self.clients.has_waiting(connection);
+    }
+
+    /// Whether the other members count too few of this member's subscribers, because those have too many channels.
+    pub(crate) fn has_uncounted_subscribers(&self) -> bool {
+        self.forwarding.has_uncounted_subscribers()
     }
 
     /// Ends a client's blocking request with `error`. If the request is already running and finds data, the client gets
@@ -414,6 +442,7 @@ impl Member {
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
         self.forwarding.has_closings |= self.clients.has_waiting(connection);
+        self.forwarding.given_up.note_ended(connection, self.core.now());
         self.clients.remove(connection);
         self.clients.tracking.set_mode(connection, None, self.core.keyspace_mut());
     }

@@ -20,7 +20,7 @@
 use std::time::Duration;
 
 use super::answering::{Answering, Readers};
-use super::clients::{Clients, SERVED_TIMEOUT};
+use super::clients::{Clients, SERVED_TIMEOUT, Submitted};
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
 use super::options::{APPLIED_BYTES_PER_TURN, WORK_PER_TURN};
@@ -113,12 +113,21 @@ impl Member {
         // all other clients for the whole time limit.
         let drops_scripts = self.turns_dropping_scripts > 0;
         if drops_scripts {
-            self.requests.drop_scripts_of_closed(&mut self.clients);
+            let is_dropped = |request: &Submitted, args: &[&[u8]], clients: &Clients| {
+                request.spec.has_script(args) && clients.is_closed(request)
+            };
+            self.requests.drop_gathered(&mut self.clients, is_dropped);
             self.forwarding.origin.drop_reading_scripts_of_closed(&mut self.clients);
         }
+        let Forwarding { given_up, origin, .. } = &mut self.forwarding;
+        let is_after_stall = given_up.is_after_stall();
+        if is_after_stall {
+            self.requests.drop_gathered(&mut self.clients, |request, _, _| given_up.drops(request));
+            origin.drop_unsent(given_up, &mut self.clients);
+        }
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
-        if drops_scripts {
-            self.forwarding.inbox.drop_scripts_of_closed();
+        if drops_scripts || is_after_stall {
+            self.forwarding.inbox.drop_writes_of_closed(drops_scripts, is_after_stall);
         }
         self.handle_timeouts();
         // A candidate that learns of a later term falls back to a full election timeout. If requests are still waiting
@@ -187,10 +196,11 @@ impl Member {
             requests.resolve_stream_starts(core);
             origin.resolve_stream_starts(core);
             clients.returns.begin_entry(entry);
-            let mut answering =
-                Answering { clients, origin, proposal, now_ms, has_caught_up, readers: Readers::default() };
+            let predates_start = entry.index <= last_at_start.index && entry.term <= last_at_start.term;
+            let readers = Readers::default();
+            let mut answering = Answering { clients, origin, proposal, now_ms, has_caught_up, predates_start, readers };
             bytes += core.apply(&mut answering, observer);
-            core.store.log_flushes(entry.index, entry.index <= last_at_start.index && entry.term <= last_at_start.term);
+            core.store.log_flushes(entry.index, predates_start);
             has_undone_pops |= clients.settle_served(entry, core.keyspace());
             if core.version() != version {
                 format.log_switch(entry, core.version());
@@ -245,7 +255,7 @@ impl Member {
     /// trial begins.
     fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         let last = self.core.last_index();
-        loop {
+        while !self.forwarding.given_up.is_stalling(clock) {
             let mut agenda = self.agenda();
             let Member {
                 core, clients, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, ..

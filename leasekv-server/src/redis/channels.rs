@@ -216,12 +216,12 @@ impl Channels {
         self.notified_bytes += channel.len() + text.len() + MESSAGE_BYTES;
         if self.notified_bytes > MAX_NOTIFIED_BYTES {
             self.messages.pop();
-            self.note_missed(channel, "there were too many keyspace notifications at once");
+            self.note_missed(ChannelKind::Ordinary, channel, "there were too many keyspace notifications at once");
         }
     }
 
-    fn note_missed(&mut self, channel: &[u8], reason: &'static str) {
-        let receivers: Vec<u64> = self.receivers(channel).map(|(number, _)| number).collect();
+    fn note_missed(&mut self, kind: ChannelKind, channel: &[u8], reason: &'static str) {
+        let receivers: Vec<u64> = self.receivers_of(kind, channel).map(|(number, _)| number).collect();
         self.missed.extend(receivers.into_iter().map(|number| (number, reason)));
     }
 
@@ -235,13 +235,14 @@ impl Channels {
     }
 
     /// Drops the messages that await delivery, because they may be older than the subscriptions. They may also be newer,
-    /// so the receivers of keyspace notifications, who rely on getting all, must be disconnected.
-    pub(crate) fn drop_old_messages(&mut self) {
+    /// so their receivers must be disconnected.
+    ///
+    /// `predate_start` means that the messages were sent before this process started, so that no subscriber has a claim
+    /// to them. A notification still counts, because its write may have committed only now.
+    pub(crate) fn drop_old_messages(&mut self, predate_start: bool) {
         for (kind, channel, _) in self.take_messages() {
-            if kind == ChannelKind::Ordinary
-                && (channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@"))
-            {
-                self.note_missed(&channel, "it has missed keyspace notifications while this member caught up");
+            if !predate_start || channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@") {
+                self.note_missed(kind, &channel, "it has missed messages while this member caught up");
             }
         }
     }
@@ -272,6 +273,23 @@ mod tests {
         assert_eq!(channels.publish(&[b'a'; 100_000], b"text"), 1);
         assert!(channels.missed.keys().eq(&[2]));
         assert_eq!(channels.by_pattern.len(), 1);
+    }
+
+    #[test]
+    fn a_subscriber_of_any_kind_is_disconnected_if_a_message_for_it_is_dropped() {
+        for (predate_start, missed) in [(false, &[1, 2, 3, 4][..]), (true, &[4])] {
+            let mut channels = Channels::default();
+            let subscribers = |name: &str, number| (name.as_bytes().into(), BTreeSet::from([number]));
+            channels.by_name.extend([subscribers("news", 1), subscribers("__keyevent@0__:del", 4)]);
+            channels.by_name.extend([subscribers("quiet", 5), subscribers("shard", 6)]);
+            channels.by_pattern.extend([subscribers("n*", 2)]);
+            channels.by_shard_name.extend([subscribers("shard", 3)]);
+            channels.publish(b"news", b"text");
+            channels.publish_sharded(b"shard", b"text");
+            channels.notify(b"__keyevent@0__:del", b"key");
+            channels.drop_old_messages(predate_start);
+            assert!(channels.missed.keys().eq(missed) && channels.messages.is_empty(), "{:?}", channels.missed);
+        }
     }
 
     #[test]

@@ -88,9 +88,10 @@ pub(crate) fn trials() -> Vec<Trial> {
             blocking::compare(3, 0, 1_000)
         })),
         against_redis("watched_keys_are_compared_alike", watches::compare),
-        against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
-        against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),
-        against_redis("chosen_scripts_are_answered_alike", scripts::compare_handwritten),
+        redis_7_4.trial("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
+        redis_7_4.trial("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),
+        redis_7_4.trial("chosen_scripts_are_answered_alike", scripts::compare_handwritten),
+        redis_7_4.trial("scripts_pass_numbers_alike", scripts::compare_numbers_as_arguments),
         Release::REDIS_7_4.need().trial("functions_are_answered_alike", functions::compare),
         redis_7_4.trial("rights_are_those_of_redis_7_4", rights::compare),
         Need::NOTHING.trial("commands_that_redis_7_4_lacks_need_their_rights", rights::check_own_commands),

@@ -1,4 +1,4 @@
-//! Runs random scripts on this project's keyspace and on a real Redis, and compares the replies.
+//! Runs random scripts on this project's keyspace and on a real Redis 7.4, and compares the replies.
 
 use leasekv_server::redis::script::{self, Failure, Runner, Script};
 use leasekv_server::redis::{Keyspace, Kind, Protocol, Reply, Spec};
@@ -7,15 +7,15 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::answers::Both;
+use super::releases::Release;
 use super::server::Redis;
 use super::setting::{Setting, Way};
 
 const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;
 /// The prelude of each test script. Its function `show` is like `tostring`, but never prints a memory address, which
-/// would vary between runs. `unsigned` removes the sign of a zero, which Redis 7.0 passes to commands, unlike later releases.
+/// would vary between runs.
 const PRELUDE: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
-    local function unsigned(v) return v==0 and 0 or v end \
     local function show(v) local t=type(v) return (t=='table' or t=='function' or t=='userdata') and t or tostring(v) end\n";
 /// The maximum number of differences that a failed test shows.
 const MAX_SHOWN: usize = 30;
@@ -56,7 +56,7 @@ const NUMBERS: &[&str] = &[
     "(S):len()",
     "table.getn(T)",
     "math.ceil(N)",
-    "redis.call('incrby',KEYS[1],unsigned(L))",
+    "redis.call('incrby',KEYS[1],L)",
     "redis.call('strlen',KEYS[2])",
     "(N and L or 0)",
 ];
@@ -99,12 +99,12 @@ const TABLES: &[&str] = &[
     "{pcall(function() return E end)}",
     "{string.byte(S,1,3)}",
     "redis.call('mget',KEYS[1],KEYS[2])",
-    "redis.call('lrange',KEYS[3],unsigned(0),-1)",
+    "redis.call('lrange',KEYS[3],0,-1)",
     "redis.pcall('incr',KEYS[3])",
-    "redis.pcall(S,unsigned(E))",
+    "redis.pcall(S,E)",
     "cjson.decode(cjson.encode(T))",
     "{unpack(T)}",
-    "redis.call('set',KEYS[1],unsigned(E))",
+    "redis.call('set',KEYS[1],E)",
     "{pcall(redis.call,S,S)}",
     "redis.error_reply(S)",
     "redis.status_reply(S)",
@@ -147,9 +147,9 @@ const STATEMENTS: &[&str] = &[
     "local t=T table.remove(t,L) V=t",
     "local t={N,N,N,N,N} table.sort(t) V=t",
     "local t={N,N,N,N} table.sort(t,function(x,y) return x>y end) V=t",
-    "redis.call('set',KEYS[1],unsigned(E))",
+    "redis.call('set',KEYS[1],E)",
     "redis.call('append',KEYS[2],S)",
-    "redis.call('rpush',KEYS[3],unsigned(E),S)",
+    "redis.call('rpush',KEYS[3],E,S)",
     "redis.call('del',KEYS[1])",
     "redis.pcall('set',KEYS[1],S,Q)",
     "local n=0 while n<3 do n=n+1 V=E end",
@@ -160,7 +160,7 @@ const STATEMENTS: &[&str] = &[
     "local function f(x,...) return E,... end V=f(E,E)",
     "return E",
     "local t=setmetatable({},{__index=function(t,k) return k end}) V=t.x",
-    "redis.call(S,unsigned(E))",
+    "redis.call(S,E)",
     "error(S..'')",
     "error(S..'',0)",
     "assert(E,S)",
@@ -170,7 +170,7 @@ const STATEMENTS: &[&str] = &[
 
 /// Handwritten scripts for cases that the random scripts do not cover.
 const HANDWRITTEN: &[&str] = &[
-    // The BLOCK option is forbidden in scripts. But "block" is a valid name for a group, a consumer or a stream.
+    // The BLOCK option has no effect in scripts. And "block" is a valid name for a group, a consumer or a stream.
     "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
     "return redis.call('xreadgroup', 'group', 'g', 'c', 'noack', 'block', 0, 'streams', 's', '>')",
     "return redis.pcall('xreadgroup', 'group', 'block', 'block', 'streams', 'block', '>')",
@@ -409,10 +409,9 @@ fn eval(keyspace: &mut Keyspace, protocol: Protocol, words: &[&str]) -> Vec<u8> 
 }
 
 pub(crate) fn compare_handwritten() {
-    let redis = Redis::start();
+    let redis = Redis::start_release(Release::REDIS_7_4);
     let mut both = Both::new(&redis, Protocol::Resp2);
-    // Later, scripts may call blocking commands.
-    let mut keyspace = super::answers::before_7_4(0);
+    let mut keyspace = Keyspace::latest(0);
     let packing = packing_scripts();
     let mut differences = Vec::new();
     let in_resp2 =
@@ -433,8 +432,34 @@ pub(crate) fn compare_handwritten() {
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
+/// Scripts store these texts, and make the names of keys from them.
+pub(crate) fn compare_numbers_as_arguments() {
+    const SCRIPT: &str = "for i, text in ipairs(ARGV) do \
+        redis.call('set', 'k', (struct.unpack('<d', text))) ARGV[i] = redis.call('get', 'k') end return ARGV";
+    let redis = Redis::start_release(Release::REDIS_7_4);
+    let (mut both, mut keyspace) = (Both::new(&redis, Protocol::Resp2), Keyspace::latest(0));
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
+    let powers = (-1_074..1_024).map(|it| 2_f64.powi(it / 2) * 2_f64.powi(it - it / 2));
+    let round = powers.chain((-323..=308).map(|it| format!("1e{it}").parse().expect("a number")));
+    let mut numbers = Vec::from_iter(round.flat_map(|it| [it.next_down(), it, it.next_up(), -it]));
+    numbers.extend([0.0, -0.0, f64::INFINITY, f64::NEG_INFINITY, f64::NAN, -f64::NAN]);
+    for _ in 0..30_000 {
+        let digits = rng.random::<u64>() >> rng.random_range(0..64);
+        let decimal = format!("{digits}e{}", rng.random_range(-25..25));
+        numbers.extend([decimal.parse().expect("a number"), f64::from_bits(rng.random())]);
+    }
+    for numbers in numbers.chunks(1_000) {
+        let mut command = Vec::from(["eval", SCRIPT, "0"].map(Vec::from));
+        command.extend(numbers.iter().map(|number| number.to_le_bytes().to_vec()));
+        let replies = [both.ours(&mut keyspace, &command), both.theirs(&[command])];
+        let [ours, theirs] = replies.map(|reply| String::from_utf8(reply).expect("text"));
+        assert_eq!(theirs.lines().count(), 1 + 2 * numbers.len(), "{theirs}");
+        ours.lines().zip(theirs.lines()).step_by(2).for_each(|(ours, theirs)| assert_eq!(ours, theirs));
+    }
+}
+
 pub(crate) fn compare(protocol: Protocol) {
-    let redis = Redis::start();
+    let redis = Redis::start_release(Release::REDIS_7_4);
     let mut both = Both::new(&redis, protocol);
     let (mut errors, mut differences) = (0, Vec::new());
     for seed in 0..SEQUENCES {

@@ -344,11 +344,16 @@ impl Requests {
         self.close_behind_gathered(connections, clients);
     }
 
-    /// Drops the gathered scripts of closed connections, and the later requests of those connections.
-    pub(crate) fn drop_scripts_of_closed(&mut self, clients: &mut Clients) {
+    /// Drops the gathered requests that `is_dropped` selects, with the later requests of their connections, and closes
+    /// those connections.
+    pub(crate) fn drop_gathered(
+        &mut self,
+        clients: &mut Clients,
+        is_dropped: impl Fn(&Submitted, &[&[u8]], &Clients) -> bool,
+    ) {
         let mut dropped = BTreeSet::new();
         self.retain_gathered(|request, args| {
-            if request.spec.has_script(args) && clients.is_closed(request) {
+            if is_dropped(request, args, clients) {
                 dropped.insert(request.connection);
             }
             !dropped.contains(&request.connection)
@@ -412,6 +417,7 @@ mod tests {
             requester: None,
             only_checks: false,
             is_returnable: false,
+            wants_reply: true,
         }
     }
 

@@ -11,6 +11,7 @@
 //! | `replies` | replies and invalidations that the driver has not taken yet |
 //! | `served` | blocked pops that the leader has run in a trial, and whose replies wait for the commit |
 //! | `returns` | puts back the elements that were popped for clients that have gone |
+//! | `given_up` | drops the writes of clients that have timed out during a long script |
 //! | `tracking` | `CLIENT TRACKING`: sends invalidations to clients that cache keys |
 //! | `claims` | keeps the order of arrival among clients that are blocked at different members |
 //! | `waiters` | the blocking requests, with their states and queues |
@@ -28,6 +29,7 @@ mod blocked_tests;
 mod claims;
 mod connections;
 mod direct;
+mod given_up;
 mod idle;
 mod paused;
 mod proposal;
@@ -44,6 +46,7 @@ pub(super) use blocked::{Admission, Blocked, SkipCheck};
 pub use claims::Claim;
 pub(super) use connections::{Clients, RequestPath};
 pub(super) use direct::Requests;
+pub(super) use given_up::GivenUp;
 pub(crate) use paused::{ClientRoom, REPLY_BYTES_PER_TURN};
 pub(super) use proposal::{Load, Proposal, TriedReplies};
 pub use replies::Outgoing;

@@ -105,6 +105,8 @@ pub(crate) struct Submitted {
     pub only_checks: bool,
     /// Whether this is a pop whose elements are [returned](super::returns) if its client has gone.
     pub is_returnable: bool,
+    /// `false` if `CLIENT REPLY` suppresses the reply.
+    pub wants_reply: bool,
 }
 
 impl Submitted {
@@ -120,6 +122,7 @@ impl Submitted {
             requester,
             only_checks: false,
             is_returnable: false,
+            wants_reply: true,
         }
     }
 

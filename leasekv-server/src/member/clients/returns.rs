@@ -22,8 +22,8 @@
 //! | was forwarded, and is still queued | the [`Origin`](crate::member::forwarding::Origin) |
 //! | was forwarded in a run that an outage has ended | its number in that run, which the log's marks name |
 //!
-//! A return is dropped if the key was deleted after the pop. Otherwise a semaphore that is reset would gain a token.
-//! This member checks the writes that it applies until it sends the return, and the leader checks the later ones.
+//! The writes after the pop [still affect](Popped::follow) its elements. Otherwise a semaphore that is reset would gain
+//! a token. This member checks the writes that it applies until it sends the return, and the leader checks the later ones.
 //!
 //! # Why no element is delivered twice
 //!
@@ -151,7 +151,7 @@ impl Returns {
         if forwarded.is_none() && self.logged.is_empty() && self.ended_runs.is_empty() && self.unsent.is_empty() {
             return;
         }
-        self.unsent.retain(|popped| !popped.is_deleted_by(spec, args, keyspace.clock()));
+        self.unsent.retain_mut(|popped| popped.follow(spec, args, keyspace.clock()));
         let (logged, dropped) = (self.next_logged(args), self.next_of_ended_run(Mark::decode(spec, args)));
         if forwarded.or(logged).or(dropped).is_some_and(|connection| !self.attended.contains(&connection)) {
             self.unsent.extend(keyspace.about_to_pop(spec, args));

@@ -26,8 +26,8 @@
 //!
 //! When an origin fails, the leader drops that origin's requests that have not begun. A killed process closes its
 //! connection at once, and a silent one is disconnected after three seconds. In both cases, the leader cannot react
-//! while it runs a script. If only a client disconnects, its request still runs. The exception is a script that waits
-//! here when another request reaches the time limit: see [`Inbox::drop_scripts_of_closed`].
+//! while it runs a script. If only a client disconnects, its request still runs. The exceptions concern clients that
+//! time out and retry: see [`Inbox::drop_writes_of_closed`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -64,7 +64,7 @@ const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
 /// The most bytes of [`Accesses`] that are reported to the origins after one trial. These list the keys that a script
 /// has used, which the origin needs for client-side caching.
 const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
-/// The most bytes of log in which the leader looks for a deletion before it runs a return.
+/// The most bytes of log in which the leader looks for writes to its key before it runs a return.
 const MAX_SEARCHED_BYTES: usize = 4 << 20;
 
 /// An accepted parcel, or the part of it that is not in the log yet.
@@ -85,6 +85,8 @@ struct AcceptedParcel {
     requesters: BTreeMap<u64, Arc<Requester>>,
     /// The connections that the origin has reported as closed, by the numbers of their writes.
     closed: BTreeMap<u64, u64>,
+    /// The numbers of the writes among them whose clients have [given up](crate::member::clients::GivenUp).
+    given_up: BTreeSet<u64>,
     /// The numbers of the writes that must not run.
     dropped: BTreeSet<u64>,
 }
@@ -173,9 +175,19 @@ impl Inbox {
         let next = Ticket { run, number: first };
         let requesters = restrictions.by_number().into_iter();
         let requesters = requesters.map(|(number, requester)| (number, Arc::new(requester))).collect();
-        let (items, closed, dropped) = (items.into(), BTreeMap::new(), BTreeSet::new());
-        let parcel =
-            AcceptedParcel { next, items, writes, logged_bytes: 0, load, tracked, requesters, closed, dropped };
+        let (items, (closed, given_up, dropped)) = (items.into(), Default::default());
+        let parcel = AcceptedParcel {
+            next,
+            items,
+            writes,
+            logged_bytes: 0,
+            load,
+            tracked,
+            requesters,
+            closed,
+            given_up,
+            dropped,
+        };
         match self.queues.iter_mut().find(|queue| queue.from == from) {
             Some(queue) => queue.parcels.push_back(parcel),
             None => self.queues.push_back(Queue { from, parcels: [parcel].into() }),
@@ -197,24 +209,33 @@ impl Inbox {
     }
 
     /// Records which writes of a run come from closed connections. Each has its number and its connection.
-    pub(super) fn note_closed(&mut self, run: u64, writes: Vec<(u64, u64)>) {
-        let writes = BTreeMap::from_iter(writes);
+    pub(super) fn note_closed(&mut self, run: u64, writes: Vec<(u64, u64)>, given_up: Vec<u64>) {
+        let (writes, mut given_up) = (BTreeMap::from_iter(writes), BTreeSet::from_iter(given_up));
+        // A write that has yet to arrive would run although an earlier one of its connection was dropped.
+        if writes.range(self.expected(run)..).next().is_some() {
+            given_up.clear();
+        }
         for parcel in self.queues.iter_mut().flat_map(|queue| &mut queue.parcels).filter(|it| it.next.run == run) {
-            let first = parcel.next.number;
-            parcel.closed.extend(writes.range(first..first + parcel.items.len() as u64));
+            let numbers = parcel.next.number..parcel.next.number + parcel.items.len() as u64;
+            parcel.closed.extend(writes.range(numbers.clone()));
+            parcel.given_up.extend(given_up.range(numbers));
         }
     }
 
-    /// Drops the waiting scripts of closed connections, and the later writes of those connections. They keep their
+    /// Drops waiting writes of closed connections: their scripts after a request has reached the time limit, and those
+    /// whose clients have given up after a stall. The later writes of those connections are dropped too. All keep their
     /// numbers in their runs, so each still gets a mark in the log, with the reply [`DROPPED`].
-    pub(crate) fn drop_scripts_of_closed(&mut self) {
+    pub(crate) fn drop_writes_of_closed(&mut self, is_after_time_limit: bool, is_after_stall: bool) {
         for queue in &mut self.queues {
             let mut connections = BTreeSet::new();
             for parcel in queue.parcels.iter_mut().filter(|parcel| !parcel.closed.is_empty()) {
                 let numbers = (parcel.next.number..).zip(&parcel.items).filter(|(_, item)| **item != Item::Placeholder);
                 for ((number, _), args) in numbers.zip(unpack_all(&parcel.writes[parcel.logged_bytes..])) {
                     let Some(&connection) = parcel.closed.get(&number) else { continue };
-                    if connections.contains(&connection) || spec_of(&args).is_some_and(|spec| spec.has_script(&args)) {
+                    if connections.contains(&connection)
+                        || is_after_time_limit && spec_of(&args).is_some_and(|spec| spec.has_script(&args))
+                        || is_after_stall && parcel.given_up.contains(&number)
+                    {
                         connections.insert(connection);
                         parcel.dropped.insert(number);
                         // Only a trial can leave a write out.
@@ -449,10 +470,8 @@ impl Inbox {
             trial.mark(Mark::Reply(ticket, DROPPED));
             return true;
         }
-        if let Some((popped, checked)) = Popped::decode(spec, &args) {
-            let clock = trial.keyspace().clock();
-            let is_deleted = writes_after(Index(checked), log).any(|writes| popped.is_deleted_by_any(writes, clock));
-            trial.put_back(ticket, &popped, is_deleted);
+        if let Some((popped, checked)) = Popped::decode(spec, &args, trial.keyspace().seed()) {
+            trial.put_back(ticket, popped, writes_after(Index(checked), log));
             return true;
         }
         let started = trial.keyspace().statistics().now();
@@ -489,15 +508,17 @@ impl Inbox {
     }
 }
 
-/// The writes of the entries after `index`, as far as they are in memory and within [`MAX_SEARCHED_BYTES`]. Outcomes of
-/// several parts are left out.
-fn writes_after(index: Index, log: &Log<Batch>) -> impl Iterator<Item = &[u8]> {
+/// The timestamp and the writes of each entry after `index`, as far as they are in memory and within
+/// [`MAX_SEARCHED_BYTES`]. Outcomes of several parts are left out.
+fn writes_after(index: Index, log: &Log<Batch>) -> impl Iterator<Item = (u64, &[u8])> {
     let entries = log.entries_from(index.clamp(log.base().index, log.last_index()).next());
     let mut bytes = 0;
-    entries.filter_map(|entry| entry.command()).map(Batch::writes).take_while(move |writes| {
-        bytes += writes.len();
-        bytes - writes.len() < MAX_SEARCHED_BYTES
-    })
+    entries.filter_map(|entry| entry.command()).map(|batch| (batch.at_ms, batch.writes())).take_while(
+        move |(_, writes)| {
+            bytes += writes.len();
+            bytes - writes.len() < MAX_SEARCHED_BYTES
+        },
+    )
 }
 
 /// Checks the contents of a parcel, and returns their cost in log space and memory. `None` if they are invalid.

@@ -64,7 +64,7 @@ use std::time::Duration;
 
 use ::log::warn;
 
-use super::clients::{Clients, ConnectionId, Interest, Request, Requests, Submitted};
+use super::clients::{Clients, ConnectionId, GivenUp, Interest, Request, Requests, Submitted};
 use super::health::{HealthCheck, Turn};
 use super::log::{Core, Freshness, Reads, confirm_request};
 use super::peers::handshake::DiskState;
@@ -132,6 +132,8 @@ pub(super) struct Forwarding {
     pub applied: AppliedReports,
     /// Whether a connection with unanswered requests has been closed since the leader was last told.
     pub has_closings: bool,
+    /// The clients of both ports that have timed out, and whose writes may be dropped.
+    pub given_up: GivenUp,
 }
 
 impl Forwarding {
@@ -157,6 +159,7 @@ impl Forwarding {
             copies: Copies::default(),
             applied: AppliedReports::default(),
             has_closings: false,
+            given_up: GivenUp::default(),
         }
     }
 
@@ -243,6 +246,10 @@ impl Forwarding {
         self.time_used_up_by.is_some()
     }
 
+    pub(super) fn has_uncounted_subscribers(&self) -> bool {
+        self.sent_counts.is_truncated
+    }
+
     pub(super) fn availability(&self) -> Availability {
         self.port.availability
     }
@@ -270,7 +277,7 @@ impl Forwarding {
             Message::PaddedEcho { number, .. } => health.note_echo(from, number, core.now()),
             Message::FormerTime { term, ms } => self.freezes.note_time(term, ms, core.now()),
             Message::Applied(index) => _ = self.applied.received.insert(from, index),
-            Message::OfClosed { run, writes } => inbox.note_closed(run, writes),
+            Message::OfClosed { run, writes, given_up } => inbox.note_closed(run, writes, given_up),
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
                 if expected < sent {
@@ -432,6 +439,7 @@ impl Forwarding {
         }
         let max_bytes = core.options.entry_bytes;
         while self.freezes.may_send_to(leader, core)
+            && !self.given_up.is_stalling(|| now)
             && let Some(parcel) =
                 self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.has_waiter(connection))
         {
@@ -439,7 +447,7 @@ impl Forwarding {
         }
         // The report may get lost, and so may the parcels to which it refers. So each probe repeats it.
         if (std::mem::take(&mut self.has_closings) || is_probe_due)
-            && let Some(report) = self.origin.report_closed(clients)
+            && let Some(report) = self.origin.report_closed(&self.given_up, clients)
         {
             self.send(leader, report, core, clients);
         }

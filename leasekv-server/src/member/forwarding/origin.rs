@@ -46,6 +46,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::time::Duration;
 
 use ::log::error;
@@ -54,7 +55,7 @@ use siphasher::sip::SipHasher13;
 use super::mistakes::{Mistake, makes};
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
-use crate::member::clients::{Clients, ConnectionId, EndedRun, Interest, NOBODY, Submitted, may_wait};
+use crate::member::clients::{Clients, ConnectionId, EndedRun, GivenUp, Interest, NOBODY, Submitted, may_wait};
 use crate::member::log::Core;
 use crate::member::message::{Item, Message, Parcel, Restrictions};
 use crate::redis::channels::ChannelKind;
@@ -90,6 +91,7 @@ enum Role {
     Write,
     Read,
     /// A blocking request whose client disconnected before the request could be sent. It times out, and pops nothing.
+    /// Also an unsent write that is [dropped](Origin::dropped).
     Abandoned,
     /// A request without a client, for which the origin does nothing. A barrier only makes the leader log an entry with
     /// a new timestamp, which earlier reads need in order to see that a key has expired.
@@ -163,6 +165,9 @@ pub(crate) struct Origin {
     /// The keys from which a woken pop in `queue`, such as a `BLPOP`, will take an element. The value is the serial
     /// number of the last such pop.
     popping: BTreeMap<KeyId, u64>,
+    /// The connections of which a write was dropped, with the serial numbers from that write on. Their writes among these
+    /// are not sent, not even in a later run, because a client relies on the order of its requests.
+    dropped: BTreeMap<ConnectionId, Range<u64>>,
     bytes: usize,
     /// Empty buffers that are reused for the arguments of requests. The allocator is slow if a thousand small ones are
     /// freed together.
@@ -199,6 +204,7 @@ impl Origin {
             unresolved_xreads: VecDeque::new(),
             expensive: VecDeque::new(),
             popping: BTreeMap::new(),
+            dropped: BTreeMap::new(),
             bytes: 0,
             spare: Vec::new(),
             first_serial,
@@ -312,9 +318,13 @@ impl Origin {
             // exceptions. A request from this turn is sent anyway, because a client may close its sending side right
             // after the request and still expect the reply. A request that was sent before is sent again, because it
             // may already be in the log.
-            let may_abandon = pending.serial < self.turn_first_serial && run.sent >= run.ever_sent;
-            let has_lost_client = || may_wait(request.spec, &pending.args()) && !is_connected(request.connection);
-            if pending.role == Role::Write && may_abandon && has_lost_client() {
+            let has_lost_client = || {
+                pending.serial < self.turn_first_serial
+                    && may_wait(request.spec, &pending.args())
+                    && !is_connected(request.connection)
+            };
+            let is_dropped = self.dropped.get(&request.connection).is_some_and(|it| it.contains(&pending.serial));
+            if pending.role == Role::Write && run.sent >= run.ever_sent && (is_dropped || has_lost_client()) {
                 pending.role = Role::Abandoned;
             }
             if pending.role == Role::Write {
@@ -358,6 +368,7 @@ impl Origin {
         self.turn_first_serial = self.next_serial;
         let oldest = self.queue.front().map_or(self.next_serial, |first| first.serial);
         self.popping.retain(|_, serial| *serial >= oldest);
+        self.dropped.retain(|_, serials| serials.end > oldest);
         let oldest = self.reads.front().map_or(self.next_serial, |first| first.serial);
         while self.unresolved_xreads.pop_front_if(|(serial, _)| *serial < oldest).is_some() {}
     }
@@ -385,18 +396,33 @@ impl Origin {
         Some(EndedRun { id, term, writes: writes.collect() })
     }
 
-    /// Tells the leader which scripts come from closed connections, if there are any. The leader drops them, with the
-    /// later writes of their connections, when a request reaches the time limit.
-    pub(super) fn report_closed(&self, clients: &Clients) -> Option<Message> {
-        let ((run, writes), mut connections) = (self.sent_writes()?, BTreeSet::new());
+    /// Tells the leader which scripts come from closed connections, and which writes from clients that have given up, if
+    /// there are any. The leader drops the former when a request reaches the time limit, and the latter after a stall,
+    /// each with the later writes of its connection.
+    pub(super) fn report_closed(&self, clients_given_up: &GivenUp, clients: &Clients) -> Option<Message> {
+        let ((run, writes), mut connections, mut given_up) = (self.sent_writes()?, BTreeSet::new(), Vec::new());
+        // A write that is missing from the report would run although an earlier one of its connection was dropped.
+        let is_complete = run.ever_sent == self.queue.len();
         let writes = Vec::from_iter(writes.filter_map(|(number, write)| {
             let connection = write.request.connection;
-            if clients.is_closed(&write.request) && write.request.spec.has_script(&write.args()) {
+            let has_given_up = is_complete && clients_given_up.may_leader_drop(&write.request);
+            given_up.extend(has_given_up.then_some(number));
+            if has_given_up || clients.is_closed(&write.request) && write.request.spec.has_script(&write.args()) {
                 connections.insert(connection);
             }
             connections.contains(&connection).then_some((number, connection.0))
         }));
-        (!writes.is_empty()).then_some(Message::OfClosed { run: run.id, writes })
+        (!writes.is_empty()).then_some(Message::OfClosed { run: run.id, writes, given_up })
+    }
+
+    /// Drops the unsent writes of clients that have given up, with the later writes of their connections.
+    pub(crate) fn drop_unsent(&mut self, given_up: &GivenUp, clients: &mut Clients) {
+        for write in self.queue.iter().skip(self.run.map_or(0, |run| run.ever_sent)) {
+            if given_up.drops(&write.request) {
+                self.dropped.entry(write.request.connection).or_insert(write.serial..self.next_serial);
+                clients.close(write.request.connection);
+            }
+        }
     }
 
     /// Drops the read-only scripts of closed connections that are ready to run, with the other reads of those
@@ -659,6 +685,7 @@ impl Origin {
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
                 if bytes == DROPPED {
+                    self.dropped.insert(write.request.connection, write.serial..self.next_serial);
                     clients.close(write.request.connection);
                 }
                 if self.finish(&write, clients) {
@@ -801,7 +828,7 @@ fn needs_leader(request: &Submitted) -> bool {
 impl Origin {
     pub(crate) fn has_return(&self) -> bool {
         let mut own = self.queue.iter().filter(|it| it.request.connection == NOBODY && it.role == Role::Write);
-        own.any(|it| crate::redis::keyspace::returns::Popped::decode(it.request.spec, &it.args()).is_some())
+        own.any(|it| crate::redis::keyspace::returns::Popped::decode(it.request.spec, &it.args(), 0).is_some())
     }
 }
 

@@ -9,7 +9,8 @@
 //!
 //! Lists and changes are limited in size, so that subscribers can neither saturate the links nor fill the peers'
 //! memory. If there are too many changes, they are not sent, and a *review*, which runs once a second, sends a new list
-//! instead. A list that is too long is truncated, and the peers then count too few subscribers.
+//! instead. A list that is too long is truncated, and the peers then count too few subscribers. The member
+//! warns of that, and `INFO` shows it.
 //!
 //! A broken connection does not end a peer's subscriptions, and some locks count as free once their channel has no
 //! subscriber. So the peer's counts [stay](StaleCounts) until it must have disconnected its subscribers.
@@ -17,6 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
+
+use ::log::warn;
 
 use crate::member::message::Message;
 use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
@@ -89,7 +92,7 @@ pub(super) struct SentCounts {
     /// The peers for which a message was dropped after their list was sent. They get a new list at the next review.
     outdated: BTreeSet<Id>,
     /// Whether a list was truncated, because not all topics fitted.
-    is_truncated: bool,
+    pub(super) is_truncated: bool,
     /// The topics that were sent as changes, and that the peers may therefore store in addition to their list.
     added: BTreeSet<Topic>,
     review_at: Time,
@@ -133,6 +136,7 @@ impl SentCounts {
         let Some(changed) = channels.changed.as_mut().map(take) else {
             return;
         };
+        let was_truncated = self.is_truncated;
         let with_count = |topic: Topic| (channels.own_count(&topic), topic);
         self.changed_bytes = self.changed_bytes.saturating_add(changed.iter().map(bytes).sum());
         let changes = Vec::from_iter(changed.into_iter().filter(|_| self.changed_bytes <= MAX_BYTES).map(with_count));
@@ -161,6 +165,13 @@ impl SentCounts {
             } else if !changes.is_empty() {
                 outbox.push((*peer, Message::Subscribers { is_whole: false, counts: changes.clone() }));
             }
+        }
+        if self.is_truncated && !was_truncated {
+            warn!(
+                "this member's clients subscribe to more channels than the other members can count ({} MiB). All get their \
+                 messages, but PUBLISH and PUBSUB at other members report too few. Spread the subscribers over more members",
+                MAX_BYTES >> 20
+            );
         }
     }
 
@@ -274,9 +285,11 @@ mod tests {
     #[test]
     fn omitted_channels_are_sent_once_all_fit() {
         let mut sender = Sender::with(0..1_100);
+        assert!(sender.sent_counts.is_truncated);
         sender.set(0..100, false);
         assert_eq!(sender.turn(0), [(false, 100)]);
         assert_eq!(sender.turn(1), [(true, 1_000)]);
+        assert!(!sender.sent_counts.is_truncated);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::error::ScriptError;
 use super::format;
 use super::host::{Function, Host};
 use super::replies::{error_table, status_table};
-use super::sha1;
+use super::{sha1, shortest};
 use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::streams::reading::XreadArgs;
@@ -240,15 +240,20 @@ fn has_forbidden_block(spec: &Spec, words: &[&[u8]], host: &Host) -> bool {
         && XreadArgs::parse_in(words, version).is_ok_and(|reading| reading.timeout.is_some())
 }
 
-/// Converts the Lua arguments of `redis.call` to strings.
-pub(super) fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
+/// Converts the Lua arguments of `redis.call` to strings. Numbers have 17 digits in old log entries.
+pub(super) fn words(args: &Arguments, host: &Host) -> std::result::Result<Vec<Text>, &'static str> {
     if args.count() == 0 {
         return Err(NO_ARGUMENTS);
     }
     let word = |position| match args.get(position) {
         value @ (Value::Integer(_) | Value::Number(_)) => {
             let number = number(args.lua, value)?;
-            Some(Text::Own(format::general(number, 17)))
+            let mut text = Vec::new();
+            match host.is_legacy() {
+                true => text = format::general(number, 17),
+                false => shortest::with_text(number, |bytes| text.extend_from_slice(bytes)),
+            }
+            Some(Text::Own(text))
         }
         value => text(value),
     };

@@ -39,6 +39,10 @@ impl Access {
         Access { reads: self.reads | other.reads, writes: self.writes | other.writes }
     }
 
+    pub(crate) fn writes(self) -> bool {
+        self.writes
+    }
+
     pub(crate) fn covers(self, needed: Access) -> bool {
         self.with(needed) == self
     }
@@ -84,6 +88,12 @@ pub(crate) struct Properties {
     pub(crate) has_channels_as_keys: bool,
     /// Whether its keys are its first two arguments. For a blocking command, those are a source and a destination.
     pub(crate) has_destination: bool,
+    /// Whether the command may add elements to a list or a sorted set, change them, or pop them, but discards none.
+    pub(crate) keeps_elements: bool,
+    /// Whether its arguments are a key and a range of positions, as in LTRIM.
+    pub(crate) has_range_of_positions: bool,
+    /// Whether its arguments are a key, the most elements to remove, and their value, as in LREM.
+    pub(crate) has_count_of_removals: bool,
     /// The key flags of the first key, and of the later ones.
     pub(crate) key_access: [Access; 2],
     /// A bit for each position in [`CATEGORIES`].
@@ -116,6 +126,11 @@ impl Properties {
             returns_number: false,
             only_removes: false,
             has_destination: false,
+            keeps_elements: matches!(group.as_bytes(), b"list" | b"sorted-set")
+                && !has(key_flags, "OW")
+                && (has(key_flags, "access") || !has(key_flags, "delete")),
+            has_range_of_positions: syntax.eq_ignore_ascii_case("key start stop"),
+            has_count_of_removals: syntax.eq_ignore_ascii_case("key count element"),
             key_access: key_access(key_flags),
             categories: category_bits(categories),
             group: match group.as_bytes() {

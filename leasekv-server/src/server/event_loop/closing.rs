@@ -11,12 +11,19 @@ use crate::member::ConnectionId;
 use crate::server::process::node::Node;
 use crate::server::process::system;
 use crate::server::session::Shared;
+use crate::server::session::client::{Client, HalfClose};
 use crate::server::session::commands::transactions;
 use crate::server::session::connections::{Connection, Connections, Remote};
+use leasekv::consensus::Time;
 
 /// TCP does not show whether a client has closed its connection, or only its sending side, as `nc` does. A client that
 /// does so within this time of its request is taken to wait for the reply. A later one has given up.
 const HALF_CLOSE_TIME: Duration = Duration::from_millis(50);
+/// A client that closes this long after its last request may have timed out, and may send that request again. If the
+/// server was busy meanwhile, the member drops its writes. That is not undone like a pop, so the time is longer.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The most by which the kernel's times for a socket are off.
+const KERNEL_TICK: Duration = Duration::from_millis(20);
 
 /// Returns the indices of the connections for which `is_selected` is true. The result does not borrow `shared`, so the
 /// caller can close connections while it iterates.
@@ -34,6 +41,7 @@ pub(super) fn indices_where(shared: &Shared, is_selected: impl Fn(&Connection) -
 pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) {
     let Shared { node, connections, .. } = shared;
     if connection.client().is_some() || connection.is_half_closed {
+        report_giving_up(connection, true, node);
         node.member.note_client_disconnected(ConnectionId(connection.id));
     }
     match &connection.remote {
@@ -80,7 +88,9 @@ pub(super) fn close_now(index: usize, shared: &mut Shared) {
 pub(super) fn unblock_if_closed(connection: &mut Connection, node: &mut Node) {
     if connection.is_half_closed {
         node.member.note_half_closed(ConnectionId(connection.id));
-        if has_given_up(connection, node) {
+        date_half_close(connection, node);
+        report_giving_up(connection, connection.is_closing, node);
+        if has_abandoned_pop(connection, node) {
             node.member.abandon_blocking(ConnectionId(connection.id));
         }
     }
@@ -89,18 +99,43 @@ pub(super) fn unblock_if_closed(connection: &mut Connection, node: &mut Node) {
     }
 }
 
+/// Records when a client has closed its sending side. The kernel knows that even if this process was busy or frozen then.
+/// It is asked only once, because later packets acknowledge replies.
+fn date_half_close(connection: &mut Connection, node: &Node) {
+    let client = match &mut connection.remote {
+        Remote::Client(client) if client.half_closed.is_none() => client,
+        _ => return,
+    };
+    let [since_data, since_packet] = system::times_since_data_and_packet(connection.stream.socket());
+    let at = node.now() - since_packet;
+    // A packet that comes soon after our output may acknowledge it, long after the FIN. A reset is not dated at all.
+    let may_be_ack = client.sent_at <= at + KERNEL_TICK && at.since(client.sent_at) < PATIENCE;
+    let is_known = !since_data.is_zero() && !may_be_ack;
+    let not_before = node.member.earliest_event().max(if is_known { at } else { Time::ZERO });
+    client.half_closed = Some(HalfClose { at, silence: since_data.saturating_sub(since_packet), not_before });
+}
+
+/// Tells the member if the client of a half-closed connection has waited for [`PATIENCE`] after its last request.
+/// `is_final` means that no more of its requests will be submitted.
+fn report_giving_up(connection: &Connection, is_final: bool, node: &mut Node) {
+    let Some(client @ &Client { half_closed: Some(HalfClose { at, silence, not_before }), .. }) = connection.client()
+    else {
+        return;
+    };
+    // The silence is short if TLS has sent its `close_notify`, or if the system does not tell. The arrival of the newest
+    // request serves instead, once it is certain that no newer one follows.
+    let has_waited = at <= not_before && silence >= PATIENCE
+        || is_final && client.newest_arrival().is_some_and(|arrival| not_before.since(arrival) >= PATIENCE);
+    if has_waited {
+        node.member.note_given_up(ConnectionId(connection.id), not_before, is_final);
+    }
+}
+
 /// Whether the client of a half-closed connection has a blocking request, and will not read its reply.
-fn has_given_up(connection: &mut Connection, node: &Node) -> bool {
-    let Remote::Client(client) = &mut connection.remote else {
+fn has_abandoned_pop(connection: &Connection, node: &Node) -> bool {
+    let Some(client @ &Client { half_closed: Some(HalfClose { at, silence, .. }), .. }) = connection.client() else {
         return false;
     };
-    // The kernel knows when the FIN arrived, even if this process was busy or frozen then. It is asked only once,
-    // because later packets acknowledge replies.
-    let (closed_at, silence) = *client.half_closed.get_or_insert_with(|| {
-        let [since_data, since_fin] = system::times_since_data_and_packet(connection.stream.socket());
-        (node.now() - since_fin, since_data.saturating_sub(since_fin))
-    });
-    // The silence is short if TLS has sent its `close_notify`, or if the system does not tell.
-    let waited = client.newest_arrival().map_or(silence, |at| closed_at.since(at).max(silence));
+    let waited = client.newest_arrival().map_or(silence, |arrival| at.since(arrival).max(silence));
     connection.is_blocking() && (waited >= HALF_CLOSE_TIME || node.member.is_woken(ConnectionId(connection.id)))
 }

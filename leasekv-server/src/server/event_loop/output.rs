@@ -136,7 +136,7 @@ impl Output {
     }
 
     /// Copies published messages to the subscribers' output buffers, and disconnects the subscribers that read too
-    /// slowly or have missed a keyspace notification.
+    /// slowly or have missed a message.
     pub(super) fn deliver_messages(&mut self, shared: &mut Shared) {
         for index in channels::deliver(shared, &mut self.dirty) {
             close_now(index, shared);
@@ -201,6 +201,10 @@ impl Output {
                 sent => break sent,
             }
         };
+        let has_sent = connection.output.len() != before;
+        if let Some(client) = connection.client_mut().filter(|_| has_sent) {
+            client.sent_at = shared.node.now();
+        }
         match sent {
             Err(error) => return close(&connection, &error.to_string(), shared),
             Ok(true) => connection.stuck_since = None,

@@ -207,6 +207,7 @@ impl Server {
     fn begin_turn(&mut self) {
         self.keep_alive.begin_turn();
         self.turn.polled_at = self.shared.node.now();
+        self.shared.node.member.note_poll(self.turn.polled_at);
     }
 
     /// Dispatches each event by its token: to a listener, the signal handling, a link or an accepted connection.

@@ -91,6 +91,7 @@ fn judge_cluster(answers: &Answers) -> Report {
         .chain(file_notes.flatten())
         .chain(login_notes(answers))
         .chain(refused_login_notes(answers, &rows))
+        .chain(answers.values().flatten().filter_map(subscribers_note))
         .collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
 }
@@ -125,6 +126,14 @@ fn refused_login_notes(answers: &Answers, rows: &[Row]) -> impl Iterator<Item = 
             row.address, other?
         ))
     })
+}
+
+fn subscribers_note(answer: &Answer) -> Option<String> {
+    let member = answer.field("subscribers_uncounted").and(answer.field("member"))?;
+    Some(format!(
+        "the clients of member {member} subscribe to more channels than the other members can count, so PUBLISH and PUBSUB \
+         report too few there. Spread the subscribers over more members"
+    ))
 }
 
 fn reload_note(answer: &Answer) -> Option<String> {
@@ -387,6 +396,7 @@ mod tests {
             ("bootstrap_warning:unsafe options", "unsafe options"),
             ("split_brain_warning:cannot check", "cannot check"),
             ("reload_failed:/users", "member 0002 could not reload /users,"),
+            ("subscribers_uncounted:1", "member 0002 subscribe to more channels"),
             ("certificate_issuer_unknown:1", "member 0002 is not signed by an authority"),
             ("certificate_unsupported:1", "member 0002 or one of its issuers has an unsupported algorithm"),
             ("certificate_expiry_seconds:0", "member 0002 or one of its issuers expires within a day"),

@@ -1,6 +1,7 @@
 //! Tests of clients that time out and close their connections while their requests wait.
 
 use std::io::Read;
+use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -11,6 +12,9 @@ use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, with_and_witho
 
 /// Well over the manual's 50 ms, within which a client may half-close and still get its reply.
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Well over the manual's second, after which a client that closes may retry.
+const LONG_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 with_and_without_tls!(a_pop_whose_client_has_timed_out_returns_its_element_although_memory_is_full);
 
@@ -102,6 +106,92 @@ fn after_the_time_limit_the_waiting_scripts_of_closed_connections_are_dropped_wi
     late.send(&request(&["EVAL", "return redis.call('SET', 'late', 'yes')", "0"])).expect("it is open");
     drop(late);
     cluster.await_value(0, "late", "yes");
+}
+
+/// Sends an inline pipeline, in which `#` stands for `name`.
+fn send_lines(mut client: Client, lines: &str, name: &str) -> Client {
+    client.send(format!("{}\r\n", lines.replace(", ", "\r\n").replace('#', name)).as_bytes()).expect("it is open");
+    client
+}
+
+/// Keeps the member `busy` in a script for seven seconds. Meanwhile clients write at each of the `addresses`.
+fn assert_only_awaited_writes_are_dropped(cluster: &Cluster, busy: usize, command: &str, addresses: &[SocketAddr]) {
+    let connect = |address: &SocketAddr| Client::connect(*address).expect("it listens");
+    let earlier = Vec::from_iter(addresses.iter().map(connect));
+    let script = "redis.log(redis.LOG_WARNING, 'begun') local from = os.clock() while os.clock() - from < 7 do end";
+    let mut slow = cluster.standalone_client(busy);
+    slow.send(&request(&[command, script, "0"])).expect("it is open");
+    cluster.await_log(busy, "begun");
+
+    let (mut leaving, mut patient) = (Vec::new(), Vec::new());
+    for (address, earlier) in addresses.iter().zip(earlier) {
+        let send = |client, lines| send_lines(client, lines, &address.to_string());
+        drop(send(connect(address), "INCR hasty#"));
+        leaving.extend([
+            send(earlier, "INCR dropped#, CLIENT REPLY OFF, INCR dropped#"),
+            send(connect(address), "EVAL \"redis.call('INCR', KEYS[1])\" 1 dropped#, INCR dropped#"),
+            send(connect(address), "MULTI, INCR dropped#, EXEC"),
+            send(connect(address), "CLIENT REPLY OFF, INCR silent#"),
+        ]);
+        patient.push(send(connect(address), "INCR patient#"));
+    }
+    sleep(LONG_TIMEOUT);
+    drop(leaving);
+
+    assert_eq!(slow.read().expect("a reply"), Value::Null);
+    patient.iter_mut().for_each(|client| assert_eq!(client.read().expect("a reply"), Value::Integer(1)));
+    let expected = Value::List(vec![Value::bulk("1"), Value::bulk("1"), Value::Null]);
+    for address in addresses {
+        let line = "MGET hasty# silent# dropped#".replace('#', &address.to_string());
+        assert_eq!(slow.submit(&["SET", "behind", "all"]), Value::ok());
+        await_reply("the other writes have run", || slow.submit_line(&line), &expected);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn after_a_long_script_of_the_leader_the_writes_of_clients_that_have_timed_out_are_dropped() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    (0..3).for_each(|position| drop(cluster.standalone_client(position)));
+    let leader = cluster.leader();
+    let addresses =
+        [cluster.address(leader), cluster.standalone_address(leader), cluster.standalone_address((leader + 1) % 3)];
+    assert_only_awaited_writes_are_dropped(&cluster, leader, "EVAL", &addresses);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn after_a_long_read_of_a_follower_the_writes_of_clients_that_have_timed_out_are_dropped() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let follower = (cluster.leader() + 1) % 3;
+    drop(cluster.standalone_client(follower));
+    assert_only_awaited_writes_are_dropped(&cluster, follower, "EVAL_RO", &[cluster.standalone_address(follower)]);
+}
+
+/// The pops and the writes behind them commit together, once the followers are back.
+#[test]
+fn the_writes_between_a_pop_and_its_return_affect_its_element() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let in_database = |mut client: Client| {
+        assert_eq!(client.submit(&["SELECT", "5"]), Value::ok());
+        client
+    };
+    let connect = || in_database(cluster.standalone_client(leader));
+    let (mut producer, workers) = (connect(), ["tokens", "jobs"].map(|key| (connect(), key)));
+    ["RPUSH tokens old", "RPUSH jobs job"].iter().for_each(|line| drop(producer.submit_line(line)));
+    let followers = [1, 2].map(|step| (leader + step) % 3);
+    followers.iter().for_each(|position| cluster.freeze(*position));
+    let workers = workers.map(|(worker, key)| give_up(worker, &["BLPOP", key, "0"]));
+    let _producer = send_lines(producer, "DELEX tokens, RPUSH tokens new, LTRIM jobs 0 999, EXPIRE jobs 1000", "");
+    followers.iter().for_each(|position| cluster.signal(*position, Signal::CONT));
+    workers.into_iter().for_each(|worker| drop(rest_of(worker)));
+
+    let mut observer = connect();
+    await_reply("the job is back", || observer.submit_line("LLEN jobs"), &Value::Integer(1));
+    assert!((900..=1_000).contains(&observer.submit_line("TTL jobs").integer()));
+    assert_eq!(observer.submit_line("RPUSH tokens last"), Value::Integer(2));
+    assert_eq!(observer.submit_line("LINDEX tokens 0"), Value::bulk("new"));
 }
 
 #[test]

@@ -65,6 +65,33 @@ fn applications_reach_neither_sentinel_clients_nor_operators() {
 }
 
 #[test]
+fn a_member_that_catches_up_closes_the_subscribers_whose_messages_it_drops() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let leader = cluster.leader();
+    let [late, other] = [1, 2].map(|step| (leader + step) % 3);
+    cluster.submit_with_retries(&["PUBLISH", "quiet", "before the restart"]);
+    cluster.submit_with_retries(&["SET", "stored", "yes"]);
+    cluster.await_value(late, "stored", "yes");
+    assert!(cluster.terminate(late).success());
+    ["PUBLISH", "SPUBLISH"].iter().for_each(|command| drop(cluster.submit_with_retries(&[command, "news", "text"])));
+
+    [leader, other].iter().for_each(|position| cluster.freeze(*position));
+    cluster.restart(late);
+    let [mut quiet, subscribers @ ..] =
+        ["SUBSCRIBE quiet", "SUBSCRIBE news", "PSUBSCRIBE n*", "SSUBSCRIBE news"].map(|line| {
+            let mut client = cluster.client(late);
+            client.submit_line(line);
+            client
+        });
+    [leader, other].iter().for_each(|position| cluster.signal(*position, Signal::CONT));
+    for (number, mut subscriber) in subscribers.into_iter().enumerate() {
+        assert!(subscriber.is_closed(), "subscriber {number}");
+    }
+    cluster.await_log(late, "it has missed messages");
+    assert_eq!(words(&quiet.submit(&["PING", "open"])), "pong open");
+}
+
+#[test]
 fn a_snapshot_closes_subscribers_whatever_they_wait_for() {
     let cluster = Cluster::with_data(3, &[STANDALONE]);
     let leader = cluster.leader();

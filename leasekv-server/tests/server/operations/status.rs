@@ -11,7 +11,7 @@ use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::child;
 use crate::client::request;
-use crate::cluster::{Cluster, MEMBERS_PASSWORD, wait_until};
+use crate::cluster::{Cluster, MEMBERS_PASSWORD, STANDALONE, wait_until};
 use crate::operator::{member_command, run_with_status};
 use crate::proxy::Proxy;
 
@@ -228,4 +228,24 @@ fn a_learner_without_the_users_of_its_cluster_gets_a_note() {
     cluster.terminate(learner);
     cluster.restart_with(learner, &[&users]);
     assert!(!notes(&cluster).contains("--users-file"), "{}", notes(&cluster));
+}
+
+#[test]
+fn a_member_whose_subscribers_the_others_cannot_count_warns_and_gets_a_note() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let follower = (cluster.leader() + 1) % 3;
+    let has_note = || {
+        let output = patient(&cluster, 0).output().expect("it runs");
+        String::from_utf8_lossy(&output.stdout).contains("subscribe to more channels")
+    };
+    assert!(!has_note());
+    let subscribers = Vec::from_iter((0..12).map(|client| {
+        let mut subscriber = cluster.standalone_client(follower);
+        (0..100).for_each(|number| drop(subscriber.submit(&["SUBSCRIBE", &format!("{client} {number:4000}")])));
+        subscriber
+    }));
+    cluster.await_log(follower, "subscribe to more channels");
+    wait_until("there is a note", || has_note().then_some(()));
+    drop(subscribers);
+    wait_until("the note has gone", || (!has_note()).then_some(()));
 }

@@ -11,24 +11,35 @@ use crate::redis::reply::Reply;
 
 const SAME_KEY: Error = Error::constant("ERR source and destination objects are the same");
 
+/// The options of COPY.
+pub(in crate::redis::keyspace) struct CopyArgs {
+    /// The destination's database.
+    pub to: usize,
+    pub replaces: bool,
+}
+
+impl CopyArgs {
+    /// `from` is the selected database.
+    pub(in crate::redis::keyspace) fn parse(from: usize, args: &[&[u8]]) -> Result<CopyArgs, Error> {
+        let (mut to, mut replaces, mut options) = (from, false, &args[3..]);
+        while let Some(option) = options.split_off_first() {
+            match option {
+                _ if is(option, "replace") => replaces = true,
+                _ if is(option, "db") => to = parse_number(next_value(&mut options)?)?,
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        if (from, args[1]) == (to, args[2]) { Err(SAME_KEY) } else { Ok(CopyArgs { to, replaces }) }
+    }
+}
+
 pub(in crate::redis::keyspace) fn copy(
     databases: &mut Databases,
     from: usize,
     args: &[&[u8]],
     reply: &mut Reply,
 ) -> CommandResult {
-    let (source, destination, mut options) = (args[1], args[2], &args[3..]);
-    let (mut to, mut replaces) = (from, false);
-    while let Some(option) = options.split_off_first() {
-        match option {
-            _ if is(option, "replace") => replaces = true,
-            _ if is(option, "db") => to = parse_number(next_value(&mut options)?)?,
-            _ => return Err(Error::SYNTAX),
-        }
-    }
-    if (from, source) == (to, destination) {
-        return Err(SAME_KEY);
-    }
+    let (source, destination, CopyArgs { to, replaces }) = (args[1], args[2], CopyArgs::parse(from, args)?);
     let is_free = replaces || databases.get(to).get(destination).is_none();
     let item = databases.get(from).get(source).filter(|_| is_free).cloned();
     reply.count(item.is_some().into());

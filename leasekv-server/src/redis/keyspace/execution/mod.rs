@@ -27,6 +27,8 @@ mod old_scripts;
 mod once;
 pub mod outcome;
 pub(super) mod prefetch;
+#[cfg(test)]
+mod return_tests;
 pub(crate) mod returns;
 pub(super) mod savepoint;
 mod scripts;

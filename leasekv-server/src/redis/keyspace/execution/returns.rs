@@ -4,37 +4,60 @@
 //! A return is a transaction that no client can send, so it needs no new command or message:
 //!
 //! ```text
-//! echo "" "+RETURN <checked index> [<deadline>]"      the reply to a command that the server has answered itself
-//! lpush key element …                                 or rpush, or zadd key nx score member …
+//! echo "[unique]" "+RETURN <checked index> [<deadline>]"   the reply to a command that the server has answered itself
+//! lpush key element …                                      or rpush, or zadd key nx score member …
 //! ```
 //!
 //! The leader [runs](Trial::put_back) it in a trial, and logs the push. If the push creates the key again, a `PEXPIRE`
-//! with the old deadline follows.
+//! follows. A key that exists keeps its own deadline, because clients have seen it.
 //!
-//! A leader of release 0.11.0 runs it as an ordinary transaction, which would create the key without its deadline. So a
-//! return with a deadline also names a watch that nobody has set, and such a leader aborts it.
+//! # Writes between the pop and its return
+//!
+//! These miss the elements, and often the key too, because the pop has emptied it. But `DEL` must still remove them, and
+//! `EXPIRE` must still give them a deadline. So the elements wait in a database of their own, and each write that may
+//! discard something from their key runs there too. That needs no list of commands, and gets each option right.
+//!
+//! That database lacks the key's other elements, and the other keys. Where those decide, the elements return, because a
+//! lost job is worse than a cancelled one that runs:
+//!
+//! | write | the elements stay away |
+//! | --- | --- |
+//! | another pop | never: it has got other elements, or none |
+//! | `LTRIM`, `ZREMRANGEBYRANK` | if it empties a key of any length |
+//! | `LREM` with a count | if no equal element can have been removed in their place |
+//! | one that stores its result in one of its sources | never |
+//!
+//! The exceptions are `RENAME`, `RENAMENX`, `MOVE` and `COPY … REPLACE`. They are taken to succeed, because that is how
+//! a key is replaced atomically.
+
+use std::ops::Range;
 
 use super::savepoint::any_write;
 use super::trial::Trial;
-use crate::redis::database::{split_prefix, with_prefix};
+use crate::redis::database::{parse_number, split_prefix, with_prefix};
 use crate::redis::keyspace::Keyspace;
-use crate::redis::keyspace::commands::arguments::{MpopArgs, first_or_last, is, timeout};
-use crate::redis::keyspace::commands::sorting;
+use crate::redis::keyspace::commands::arguments::{MpopArgs, first_or_last, timeout};
+use crate::redis::keyspace::commands::copying::CopyArgs;
+use crate::redis::keyspace::commands::{expiry, scans};
 use crate::redis::keyspace::limits::MAX_VALUE_BYTES;
-use crate::redis::keyspace::storage::clock::Clock;
+use crate::redis::keyspace::storage::clock::{Clock, LATEST_VERSION};
+use crate::redis::keyspace::storage::items::{Activity, Items};
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::number::{integer, with_float_text};
 use crate::redis::op::Op;
-use crate::redis::packed::{Args, pack, packed_len, unpack};
-use crate::redis::specs::Group;
-use crate::redis::table::{Spec, find};
-use crate::redis::transaction::Reader;
-use crate::redis::transaction::commands;
+use crate::redis::packed::{pack, packed_len};
+use crate::redis::reply::{Protocol, Reply};
+use crate::redis::specs::{Access, Group};
+use crate::redis::table::{Handler, Spec, find};
+use crate::redis::transaction::{Reader, commands};
 use crate::redis::types::{Elements, List, SortedSet};
 
 /// The most bytes of elements in a return. It is as large as the largest request, so that it fits into a message.
 const MAX_BYTES: usize = 32 << 20;
+/// In a longer list, an element does not count as unique, because the search would take too long.
+const MAX_COMPARED: usize = 10_000;
 const LABEL: &str = "+RETURN";
+const UNIQUE: &[u8] = b"unique";
 
 /// Whether this is `BLPOP`, `BRPOP`, `BLMPOP`, `BZPOPMIN`, `BZPOPMAX` or `BZMPOP`. Only the reply has what these
 /// commands take. A move keeps its element in another key, and a stream keeps its entries.
@@ -44,14 +67,16 @@ pub(crate) fn is_plain_pop(spec: &Spec) -> bool {
 }
 
 /// The elements that a pop has taken from a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Popped {
     database: usize,
     key: Vec<u8>,
-    /// The packed write that puts the elements back.
-    push: Vec<u8>,
-    /// The key's deadline at the time of the pop, on the log's clock.
-    expiry_ms: Option<u64>,
+    /// The command that puts the elements back: `LPUSH`, `RPUSH` or `ZADD`.
+    push: &'static Spec,
+    /// A database in which the key has only these elements, and the deadline that they would have now.
+    items: Items,
+    /// The element, if the pop has taken only one from a list, and the list cannot have had an equal one since.
+    unique: Option<Vec<u8>>,
 }
 
 impl Keyspace {
@@ -70,46 +95,85 @@ impl Keyspace {
             MpopArgs { keys: &args[1..args.len() - 1], is_at_end: matches!(spec.name, "brpop" | "bzpopmax"), count: 1 }
         };
         let (key, item) = keys.iter().find_map(|key| Some((*key, items.get(key)?)))?;
-        let packed = |words: &[&[u8]]| {
-            let (words, mut push) = (with_prefix(database, words), Vec::new());
-            (packed_len(&words) <= MAX_BYTES).then(|| pack(&words, &mut push)).map(|()| push)
-        };
-        let push = if is_list {
-            let list = items.collection::<List>(key).ok()??;
-            // The element that was nearest to the end is pushed last.
-            let elements = list.range(first_or_last(0..list.len(), count, is_at_end)).reversed_if(!is_at_end);
-            packed(&Vec::from_iter([if is_at_end { &b"rpush"[..] } else { b"lpush" }, key].into_iter().chain(elements)))
-        } else {
+        let (positions, expiry_ms) = (|len| first_or_last(0..len, count, is_at_end), item.expiry_ms());
+        let new = |push: &[&[u8]]| Popped::new(database, push, expiry_ms, items.seed());
+        if !is_list {
             let set = items.collection::<SortedSet>(key).ok()??;
-            let members = Vec::from_iter(set.range(first_or_last(0..set.len(), count, is_at_end)).map(|member| {
-                let mut score = Vec::new();
-                with_float_text(member.score(), |text| score.extend_from_slice(text));
-                (score, member.name)
-            }));
-            let pairs = members.iter().flat_map(|(score, name)| [&score[..], name]);
-            packed(&Vec::from_iter([&b"zadd"[..], key, b"nx"].into_iter().chain(pairs)))
+            return with_zadd(key, &set, positions(set.len()), new);
+        }
+        let list = items.collection::<List>(key).ok()??;
+        let push = list_push(key, &list, positions(list.len()), is_at_end);
+        let unique = match push[..] {
+            [_, _, only] if list.len() <= MAX_COMPARED && list.iter().filter(|it| *it == only).count() == 1 => {
+                Some(only.to_vec())
+            }
+            _ => None,
         };
-        Some(Popped { database, key: key.to_vec(), push: push?, expiry_ms: item.expiry_ms() })
+        Some(Popped { unique, ..new(&push)? })
     }
 }
 
+/// The request that puts these elements of a list back at its start or its end.
+fn list_push<'a>(key: &'a [u8], list: &'a List, positions: Range<usize>, is_at_end: bool) -> Vec<&'a [u8]> {
+    // The element that was nearest to the end is pushed last.
+    let elements = list.range(positions).reversed_if(!is_at_end);
+    [if is_at_end { &b"rpush"[..] } else { b"lpush" }, key].into_iter().chain(elements).collect()
+}
+
+/// Passes the request that puts these members of a sorted set back to `take`.
+fn with_zadd<R>(key: &[u8], set: &SortedSet, ranks: Range<usize>, take: impl FnOnce(&[&[u8]]) -> R) -> R {
+    let members = Vec::from_iter(set.range(ranks).map(|member| {
+        let mut score = Vec::new();
+        with_float_text(member.score(), |text| score.extend_from_slice(text));
+        (score, member.name)
+    }));
+    let pairs = members.iter().flat_map(|(score, name)| [&score[..], name]);
+    take(&Vec::from_iter([&b"zadd"[..], key, b"nx"].into_iter().chain(pairs)))
+}
+
 impl Popped {
-    /// Passes the words of the return to `take`. The sender has seen no deletion of the key in the log entries up to
-    /// the index `checked`.
-    pub(crate) fn encode(&self, checked: u64, take: impl FnOnce(&[&[u8]])) {
-        let (mut commands, mut watch) = (Vec::new(), Vec::new());
-        let deadline = self.expiry_ms.map(|ms| format!(" {ms}")).unwrap_or_default();
-        pack(&[b"echo", b"", format!("{LABEL} {checked}{deadline}\r\n").as_bytes()], &mut commands);
-        commands.extend_from_slice(&self.push);
-        if self.expiry_ms.is_none() {
-            return take(&[b"exec", &commands]);
+    /// The elements of the request `push`; `None` if it is no push, or too long for a return.
+    fn new(database: usize, push: &[&[u8]], expiry_ms: Option<u64>, seed: u64) -> Option<Popped> {
+        let spec = find(push[0]).filter(|spec| matches!(spec.name, "lpush" | "rpush" | "zadd"))?;
+        if spec.check_arity(push).is_err() || packed_len(push) > MAX_BYTES {
+            return None;
         }
-        pack(&with_prefix(self.database, &[b"watch", &self.key, &[0; 8]]), &mut watch);
-        take(&[b"exec", &commands, &watch]);
+        let mut popped = Popped { database, key: push[1].to_vec(), push: spec, items: Items::new(seed), unique: None };
+        popped.items.clock.upgrade_to(LATEST_VERSION);
+        popped.run(spec, push);
+        let position = Some(popped.items.locate(push[1])).filter(|position| position.is_occupied())?;
+        popped.items.set_expiry_ms(&position, expiry_ms);
+        Some(popped)
     }
 
-    /// The reverse of [`encode`](Self::encode); `None` for any other request.
-    pub(crate) fn decode(spec: &Spec, args: &[&[u8]]) -> Option<(Popped, u64)> {
+    fn expiry_ms(&self) -> Option<u64> {
+        self.items.get(&self.key)?.expiry_ms()
+    }
+
+    /// Passes the request that puts the elements back to `take`, unless none are left.
+    fn with_push(&self, take: impl FnOnce(&[&[u8]])) {
+        let take = |push: &[&[u8]]| take(&with_prefix(self.database, push));
+        if let Ok(Some(list)) = self.items.collection::<List>(&self.key) {
+            take(&list_push(&self.key, &list, 0..list.len(), self.push.name == "rpush"));
+        } else if let Ok(Some(set)) = self.items.collection::<SortedSet>(&self.key) {
+            with_zadd(&self.key, &set, 0..set.len(), take);
+        }
+    }
+
+    /// Passes the words of the return to `take`. The sender has [followed](Self::follow) the log entries up to the index
+    /// `checked`.
+    pub(crate) fn encode(&self, checked: u64, take: impl FnOnce(&[&[u8]])) {
+        self.with_push(|push| {
+            let deadline = self.expiry_ms().map(|ms| format!(" {ms}")).unwrap_or_default();
+            let (flag, mut commands) = (if self.unique.is_some() { UNIQUE } else { b"" }, Vec::new());
+            pack(&[b"echo", flag, format!("{LABEL} {checked}{deadline}\r\n").as_bytes()], &mut commands);
+            pack(push, &mut commands);
+            take(&[b"exec", &commands]);
+        });
+    }
+
+    /// The reverse of [`encode`](Self::encode); `None` for any other request. `seed` is that of the keyspace.
+    pub(crate) fn decode(spec: &Spec, args: &[&[u8]], seed: u64) -> Option<(Popped, u64)> {
         if spec.op != Op::Exec {
             return None;
         }
@@ -118,176 +182,122 @@ impl Popped {
         let numbers = str::from_utf8(first.get(2)?.strip_prefix(LABEL.as_bytes())?).ok()?;
         let mut numbers = numbers.split_whitespace().map(str::parse::<u64>);
         let (checked, expiry_ms) = (numbers.next()?.ok()?, numbers.next().transpose().ok()?);
-        let (_, words) = commands.next().filter(|(spec, _)| matches!(spec.name, "lpush" | "rpush" | "zadd"))?;
-        let ((database, unprefixed), mut push) = (split_prefix(&words), Vec::new());
-        pack(&words, &mut push);
-        Some((Popped { database, key: unprefixed.get(1)?.to_vec(), push, expiry_ms }, checked))
+        let (_, words) = commands.next()?;
+        let (database, push) = split_prefix(&words);
+        let unique = push.get(2).filter(|_| first[1] == UNIQUE).map(|element| element.to_vec());
+        Some((Popped { unique, ..Popped::new(database, push, expiry_ms, seed)? }, checked))
     }
 
-    /// Whether a write would have removed the elements, had they still been there. This goes by the command and not by
-    /// its effect, because the pop may have taken the last element, so that `DEL` finds no key.
-    pub(crate) fn is_deleted_by(&self, spec: &Spec, prefixed: &[&[u8]], clock: Clock) -> bool {
+    /// Does to the elements what a write would have done, had they still been in their key. Returns whether any are left.
+    pub(crate) fn follow(&mut self, spec: &Spec, prefixed: &[&[u8]], clock: Clock) -> bool {
         let (database, args) = split_prefix(prefixed);
         if spec.is_short_transaction() {
-            return Reader::new(args.get(1)).any_write(|spec, args| self.is_deleted_by(spec, args, clock));
+            return !Reader::new(args.get(1)).any_write(|spec, args| !self.follow(spec, args, clock));
         }
+        self.items.clock = clock;
         let (spec, args) = spec.inner(args);
-        let is_key = |at: usize| args.get(at).is_some_and(|word| *word == self.key);
-        let number = |at: usize| args.get(at).and_then(|word| integer(word));
-        let is_past = |unit_ms: i64, now_ms: u64| {
-            is_key(1) && number(2).is_some_and(|time| time.saturating_mul(unit_ms) <= now_ms.cast_signed())
-        };
-        match spec.name {
-            "flushall" => true,
-            "copy" => {
-                let target = (3..args.len()).rfind(|at| is(args[*at], "db")).and_then(|at| number(at + 1));
-                let replaces = args.iter().skip(3).any(|word| is(word, "replace"));
-                replaces && is_key(2) && target.unwrap_or(database as i64) == self.database as i64
+        if spec.check_arity(args).is_ok() {
+            self.follow_command(database, spec, args);
+        }
+        // Most writes concern other keys, and an expired key is gone for whoever looks it up later.
+        self.items.len() > 0
+    }
+
+    fn follow_command(&mut self, database: usize, spec: &Spec, args: &[&[u8]]) {
+        let is_key = |at: usize| args[at] == self.key;
+        let is_removed = match spec.op {
+            Op::Flushall => return self.run(spec, args),
+            Op::Copy => {
+                is_key(2) && CopyArgs::parse(database, args).is_ok_and(|copy| copy.to == self.database && copy.replaces)
             }
             _ if database != self.database => false,
-            "flushdb" => true,
-            "del" | "unlink" | "rename" => (1..args.len()).any(is_key),
-            "renamenx" | "move" | "zdiffstore" | "zinterstore" | "zrangestore" | "zunionstore" => is_key(1),
-            "sort" => sorting::destination(args).is_some_and(|it| it.first().is_some_and(|key| *key == self.key)),
-            "expire" | "pexpire" => is_past(1, 0),
-            "expireat" => is_past(1_000, clock.unix_ms()),
-            "pexpireat" => is_past(1, clock.unix_ms()),
-            // These two empty a key of any length.
-            "ltrim" => is_key(1) && number(2).zip(number(3)).is_some_and(|(a, b)| a > b && (a < 0) == (b < 0)),
-            "zremrangebyrank" => is_key(1) && (number(2), number(3)) == (Some(0), Some(-1)),
-            _ => false,
+            Op::Flushdb => return self.run(spec, args),
+            Op::Move => is_key(1) && parse_number(args[2]).is_ok_and(|to| to != database),
+            Op::Rename => is_key(1) != is_key(2),
+            Op::Renamenx => is_key(1) && !is_key(2),
+            _ if !self.is_only_written_by(spec, args) => false,
+            _ if spec.properties.keeps_elements => {
+                self.unique.take_if(|element| spec.properties.has_destination || args[2..].contains(&&element[..]));
+                false
+            }
+            _ if spec.properties.has_range_of_positions => {
+                let range = integer(args[2]).zip(integer(args[3]));
+                match (spec.properties.group, self.push.properties.group) {
+                    (Group::List, Group::List) => range.is_some_and(|(a, b)| a > b && (a < 0) == (b < 0)),
+                    (Group::SortedSet, Group::SortedSet) => range == Some((0, -1)),
+                    _ => false,
+                }
+            }
+            _ if spec.properties.has_count_of_removals && integer(args[2]) != Some(0) && self.unique.is_none() => false,
+            _ => return self.run(spec, args),
+        };
+        if is_removed {
+            self.items.clear();
         }
     }
 
-    /// Like [`is_deleted_by`](Self::is_deleted_by), for the packed writes of an entry.
-    pub(crate) fn is_deleted_by_any(&self, writes: &[u8], clock: Clock) -> bool {
-        any_write(writes, |spec, args| self.is_deleted_by(spec, args, clock))
+    /// Whether a command writes to the key, and does not also read it as a source.
+    fn is_only_written_by(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        let access = if spec.op == Op::Sort { [Access::READ, Access::WRITE] } else { spec.properties.key_access };
+        let mut uses = spec.keys(args).enumerate().filter(|(_, key)| *key == self.key).peekable();
+        uses.peek().is_some() && uses.all(|(position, _)| access[position.min(1)].writes())
     }
 
-    fn push_args(&self) -> Args<'_> {
-        unpack(&self.push).expect("this process packed the push").0
+    /// Runs a write in the elements' own database. If it fails, it would have failed in the key too.
+    fn run(&mut self, spec: &Spec, args: &[&[u8]]) {
+        let (items, mut unused) = (&mut self.items, Vec::new());
+        let reply = &mut Reply::new(Protocol::Resp2, &mut unused);
+        let _ = match (spec.handler, spec.op) {
+            (Handler::Write(run), _) => run(items, args, reply),
+            (_, Op::Flushall | Op::Flushdb) => scans::flush(items, args, reply),
+            (_, Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat) => expiry::expire(items, spec, args, reply),
+            _ => Ok(()),
+        };
+        items.activity = Activity::default();
+        let is_left = match self.push.properties.group {
+            Group::List => matches!(items.collection::<List>(&self.key), Ok(Some(_))),
+            _ => matches!(items.collection::<SortedSet>(&self.key), Ok(Some(_))),
+        };
+        if !is_left {
+            items.clear();
+        }
     }
 }
 
 impl Trial<'_> {
-    /// Runs the forwarded return `ticket`. `is_deleted` means that an earlier entry has deleted the key since the pop.
+    /// Runs the forwarded return `ticket`. `entries` has the timestamp and the writes of each entry that its sender has
+    /// not followed.
     ///
     /// The limit for memory does not apply, because the pop has just freed as much. If the key has got another type,
     /// the push fails and changes nothing.
-    pub(crate) fn put_back(&mut self, ticket: Ticket, popped: &Popped, is_deleted: bool) {
-        let (Popped { database, key, expiry_ms, .. }, clock) = (popped, self.keyspace().clock());
-        let is_wanted = !is_deleted
-            && expiry_ms.is_none_or(|ms| ms > clock.ms())
-            && self.disk_room.fits(popped.push.len(), [0, 0], false)
-            && !popped.is_deleted_by_any(&self.outcome_so_far(), clock);
+    pub(crate) fn put_back<'e>(
+        &mut self,
+        ticket: Ticket,
+        mut popped: Popped,
+        entries: impl Iterator<Item = (u64, &'e [u8])>,
+    ) {
+        let clock = self.keyspace().clock();
+        let mut follow = |ms, writes: &[u8]| {
+            let mut then = clock;
+            then.ms = ms;
+            any_write(writes, |spec, args| !popped.follow(spec, args, then));
+        };
+        entries.for_each(|(ms, writes)| follow(ms, writes));
+        follow(clock.ms(), &self.outcome_so_far());
+        popped.items.clock = clock;
         self.mark(Mark::Outcome(ticket));
-        if is_wanted {
+        popped.with_push(|push| {
+            let Popped { database, key, .. } = &popped;
+            if !self.disk_room.fits(packed_len(push), [0, 0], false) {
+                return;
+            }
             let is_new = self.keyspace().replicated.databases.get(*database).get(key).is_none();
-            let mut log = |args: &[&[u8]]| {
-                self.log_quietly(find(split_prefix(args).1[0]).expect("it is a known command"), args);
-            };
-            log(&popped.push_args());
-            if let Some(ms) = expiry_ms.filter(|_| is_new) {
-                log(&with_prefix(*database, &[b"pexpire", key, (ms - clock.ms()).to_string().as_bytes()]));
+            self.log_quietly(popped.push, push);
+            if let Some(ms) = popped.expiry_ms().filter(|_| is_new) {
+                let (pexpire, ttl) = (find(b"pexpire").expect("the table has it"), (ms - clock.ms()).to_string());
+                self.log_quietly(pexpire, &with_prefix(*database, &[b"pexpire", key, ttl.as_bytes()]));
             }
-        }
+        });
         self.mark(Mark::Reply(ticket, b"+OK\r\n"));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::trial_tests::run;
-    use super::*;
-    use crate::redis::look_up;
-    use crate::redis::transaction::EXEC_WRITES;
-    use crate::redis::{Protocol, Reply};
-
-    fn parsed(line: &str) -> (&'static Spec, Vec<&[u8]>) {
-        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        (look_up(split_prefix(&args).1).expect("a command"), args)
-    }
-
-    fn filled() -> Keyspace {
-        let mut keyspace = Keyspace::latest(1);
-        for line in ["rpush l a b c", "zadd z -inf a 0.1 b 1e300 c", "set text v", "rpush short a", "expire short 9"] {
-            run(&mut keyspace, &format!("#3 {line}"));
-        }
-        keyspace
-    }
-
-    fn about_to_pop(keyspace: &Keyspace, line: &str) -> Option<Popped> {
-        let (spec, args) = parsed(line);
-        keyspace.about_to_pop(spec, &args)
-    }
-
-    #[test]
-    fn the_push_undoes_exactly_what_the_pop_does() {
-        let contents =
-            |it: &mut Keyspace| ["#3 lrange l 0 -1", "#3 zrange z 0 -1 withscores"].map(|line| run(it, line));
-        for line in [
-            "blpop none l 0",
-            "brpop l text 0",
-            "blmpop 0 2 none l left count 2",
-            "blmpop 0 1 l RIGHT count 9",
-            "bzpopmin z 0",
-            "bzpopmax none z 0",
-            "bzmpop 0 1 z max count 2",
-            "bzmpop 0 1 z min count 9",
-            // These take nothing.
-            "blpop none 0",
-            "blpop text l 0",
-            "blpop z l 0",
-            "bzpopmin l z 0",
-            "blpop l -1",
-            "blmpop x 1 l left",
-            "blmpop 0 1 l left count 0",
-            "bzmpop 0 1 z left",
-        ] {
-            let (mut keyspace, line) = (filled(), format!("#3 {line}"));
-            let (before, popped) = (contents(&mut keyspace), about_to_pop(&keyspace, &line));
-            run(&mut keyspace, &line);
-            assert_eq!(contents(&mut keyspace) != before, popped.is_some(), "{line}");
-            if let Some(popped) = popped {
-                let args = popped.push_args();
-                keyspace.write(
-                    look_up(&args[1..]).expect("a push"),
-                    &args,
-                    &mut Reply::new(Protocol::Resp2, &mut vec![]),
-                );
-            }
-            assert_eq!(contents(&mut keyspace), before, "{line}");
-        }
-    }
-
-    #[test]
-    fn a_return_is_read_as_it_was_written_and_as_a_transaction_creates_no_key_without_its_deadline() {
-        for (key, length) in [("l", "3"), ("short", "0")] {
-            let (mut keyspace, line) = (filled(), format!("#3 blpop {key} 0"));
-            let popped = about_to_pop(&keyspace, &line).expect("an element");
-            run(&mut keyspace, &line);
-            popped.encode(77, |args| {
-                assert_eq!(Popped::decode(&EXEC_WRITES, args), Some((popped.clone(), 77)));
-                keyspace.write(&EXEC_WRITES, args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
-            });
-            assert!(run(&mut keyspace, &format!("#3 llen {key}")).contains(length), "{key}");
-        }
-    }
-
-    #[test]
-    fn a_write_counts_as_a_deletion_if_it_would_have_removed_the_elements() {
-        let keyspace = filled();
-        let popped = about_to_pop(&keyspace, "#3 blpop l 0").expect("an element");
-        let deleting = "flushall,#3 flushdb,#3 del a l,#3 once t unlink l,#3 rename l a,#3 rename a l,#3 move l 1,\
-                        #3 copy a l replace,copy a l db 3 replace,#3 sort a store l,#3 zunionstore l 1 a,#3 expire l 0,\
-                        #3 pexpireat l -1,#3 ltrim l 1 0";
-        let keeping = "flushdb,del l,#3 del a,#3 rpush l a,#3 lpop l,#3 expire l 60,#3 copy l a replace,#3 copy a l,\
-                       #3 copy a l db 1 replace,#3 sort l store a,#3 zunionstore a 1 l,#3 ltrim l 0 99,#3 ltrim l 1 -1";
-        for (lines, expected) in [(deleting, true), (keeping, false)] {
-            for line in lines.split(',') {
-                let (spec, args) = parsed(line);
-                assert_eq!(popped.is_deleted_by(spec, &args, keyspace.clock()), expected, "{line}");
-            }
-        }
     }
 }

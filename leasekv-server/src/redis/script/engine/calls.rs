@@ -11,8 +11,8 @@ use super::values::{push_reply, push_text_record};
 use crate::redis::reply::Reply;
 use crate::redis::script::commands::{NO_ARGUMENTS, WRONG_ARGUMENT};
 use crate::redis::script::error::ScriptError;
-use crate::redis::script::format;
 use crate::redis::script::host::Account;
+use crate::redis::script::shortest;
 use crate::redis::table::Spec;
 
 /// The largest buffer for replies that is kept for the next command.
@@ -72,14 +72,7 @@ fn format_numbers(stack: &Stack<'_>, to: &mut Numbers) -> Result<(), &'static st
             Item::Number(number) => number,
             _ => return Err(WRONG_ARGUMENT),
         };
-        match number as i64 {
-            // An integer of up to 17 digits needs no rounding. Lua's -0 becomes 0, because commands take no "-0" for an
-            // integer.
-            whole if whole as f64 == number && number.abs() < 1e17 => {
-                to.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes());
-            }
-            _ => to.extend_from_slice(&format::general(number, 17)),
-        }
+        shortest::with_text(number, |text| to.extend_from_slice(text));
         to.push(b' ');
     }
     Ok(())

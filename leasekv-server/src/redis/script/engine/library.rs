@@ -133,7 +133,7 @@ fn wrap(
 
 fn acl_check_cmd(args: &Arguments, context: &Context) -> Result<MultiValue> {
     let named = commands::command_to_check(args, &context.host)?;
-    let texts = match words(args) {
+    let texts = match words(args, &context.host) {
         Ok(texts) => texts,
         Err(problem) => return refused(args, problem, true),
     };

@@ -363,11 +363,11 @@ fn reused_memory_keeps_values_apart_and_is_freed_with_the_state() {
 }
 
 #[test]
-fn numbers_are_passed_to_commands_with_17_digits() {
+fn numbers_are_passed_to_commands_as_in_redis_7_4() {
     let numbers = "0, 'a', -1 * tonumber('0'), -7, 0.1, 2^53, 1e17 - 16, 1e17, -2^63, 1/0";
     assert_eq!(
         shown(&format!("redis.call('del', {numbers})")),
-        "del 0 a 0 -7 0.10000000000000001 9007199254740992 99999999999999984 1e+17 -9.2233720368547758e+18 inf"
+        "del 0 a 0 -7 0.1 9007199254740992 99999999999999984 100000000000000000 -9223372036854776000 inf"
     );
 }
 

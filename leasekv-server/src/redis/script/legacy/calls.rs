@@ -28,7 +28,7 @@ impl CallContext<'_> {
     /// Runs `redis.call`, which raises errors, or `redis.pcall`, which returns them.
     pub(super) fn call(&mut self, args: &Arguments, host: &Host, budget: &Budget, raises: bool) -> Result<MultiValue> {
         budget.spend(COMMAND_STEPS)?;
-        let words = match words(args) {
+        let words = match words(args, host) {
             Ok(words) => words,
             Err(problem) => return refused(args, problem, raises),
         };

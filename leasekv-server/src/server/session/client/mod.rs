@@ -165,9 +165,22 @@ pub(crate) struct Client {
     /// The number of bytes that were written to the socket during a burst of pushed messages, ahead of the event loop's
     /// regular flush. The next flush counts these bytes as sent, and resets the field.
     pub(crate) sent_early: usize,
-    /// Set once the client has closed its sending side: when it did so, and for how long it had sent nothing by then.
-    pub(crate) half_closed: Option<(Time, Duration)>,
+    /// Set once the client has closed its sending side.
+    pub(crate) half_closed: Option<HalfClose>,
+    /// When output was last written to the socket.
+    pub(crate) sent_at: Time,
     backlog: Backlog,
+}
+
+/// When a client has closed its sending side.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HalfClose {
+    /// The arrival of its last packet, which is usually the FIN.
+    pub at: Time,
+    /// For how long it had sent no data by then.
+    pub silence: Duration,
+    /// A lower bound that also holds if the last packet was another one.
+    pub not_before: Time,
 }
 
 /// A client's requests that have no reply yet, and the replies that wait behind them.
@@ -345,6 +358,7 @@ impl Client {
             closes_at: None,
             sent_early: 0,
             half_closed: None,
+            sent_at: Time::ZERO,
             backlog: Backlog::default(),
         }
     }

@@ -339,6 +339,9 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         if let Some(warning) = bootstrap_risk::warning(&shared.settings, node) {
             to.add(bootstrap_risk::FIELD, warning);
         }
+        if node.member.has_uncounted_subscribers() {
+            to.add("subscribers_uncounted", 1);
+        }
         if shared.metrics.tls.as_ref().is_some_and(Tls::has_unknown_issuer) {
             to.add("certificate_issuer_unknown", 1);
         }
