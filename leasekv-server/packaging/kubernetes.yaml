@@ -249,7 +249,7 @@ spec:
               port: http
             periodSeconds: 2
             failureThreshold: 900
-          # Nor during a long command, which --max-request-time limits.
+          # This passes during a long command, and fails once the server has hung for a minute or more.
           livenessProbe:
             httpGet:
               path: /live

@@ -25,6 +25,7 @@ mod algorithms;
 mod clients;
 mod full_disks;
 mod import;
+mod mounts;
 mod redis;
 mod syncs;
 
@@ -33,6 +34,7 @@ use harness::{addresses, certificates, client, cluster, proxy, stalls};
 fn main() {
     needs::run([
         ("full_disks", full_disks::trials()),
+        ("mounts", mounts::trials()),
         ("syncs", syncs::trials()),
         ("alerts", alerts::trials()),
         ("algorithms", algorithms::trials()),

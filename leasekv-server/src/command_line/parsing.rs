@@ -14,7 +14,9 @@ use crate::server::config::options::{check_path, shown};
 ///
 /// A mistake, or the text of `--help` or `--version`.
 pub(crate) fn parse(arguments: &[String]) -> Result<CommandLine, Error> {
-    let matches = definition().try_get_matches_from(arguments).map_err(|error| redacted(error, arguments))?;
+    let definition = definition();
+    check_values(&definition, arguments)?;
+    let matches = definition.try_get_matches_from(arguments).map_err(|error| redacted(error, arguments))?;
     let mut line = CommandLine::from_arg_matches(&matches)?;
     let (Some(command), Some((name, inner))) = (&mut line.command, matches.subcommand()) else {
         return Ok(line);
@@ -62,8 +64,8 @@ fn with_hint(argument: Arg) -> Arg {
     argument.value_hint(hint)
 }
 
-/// Lets the text of an option, such as a pattern or a path, begin with a hyphen. `--data --help` is refused all the
-/// same, or it would start a server. So is a URL in place of a path.
+/// Lets the text of an option, such as a pattern or a path, begin with a hyphen; see [`check_values`] for the exception.
+/// Refuses a URL in place of a path.
 fn with_hyphens(argument: Arg) -> Arg {
     if argument.is_positional()
         || !argument.get_action().takes_values()
@@ -72,11 +74,36 @@ fn with_hyphens(argument: Arg) -> Arg {
         return argument;
     }
     let is_path = matches!(argument.get_value_hint(), ValueHint::FilePath | ValueHint::DirPath);
-    argument.allow_hyphen_values(true).value_parser(move |text: &str| match text {
-        "--help" | "-h" | "--version" => Err("the option's value is missing"),
-        _ if is_path => check_path(text).map(|()| text.to_owned()),
-        _ => Ok(text.to_owned()),
+    argument.allow_hyphen_values(true).value_parser(move |text: &str| match is_path {
+        true => check_path(text).map(|()| text.to_owned()),
+        false => Ok(text.to_owned()),
     })
+}
+
+/// Refuses one of the program's options in place of a value. A shell drops an empty variable, so `--data $EMPTY
+/// --hold-version` would otherwise lose that option, and use a directory of its name. `--data=--hold-version` is no such
+/// mistake, but clap does not tell a value's parser which form was used.
+fn check_values(definition: &clap::Command, arguments: &[String]) -> Result<(), Error> {
+    fn options(command: &clap::Command) -> Vec<&Arg> {
+        command.get_arguments().chain(command.get_subcommands().flat_map(options)).collect()
+    }
+    let options = options(definition);
+    let named = |word: &str| {
+        let long = if word == "-h" { "help" } else { word.strip_prefix("--")? };
+        options.iter().find(|option| option.get_long() == Some(long))
+    };
+    for (word, next) in arguments.iter().zip(arguments.iter().skip(1)) {
+        // What follows `=` may be a password, so the message omits it.
+        let next = next.split_once('=').map_or(next.as_str(), |(name, _)| name);
+        if named(word).is_some_and(|option| option.is_allow_hyphen_values_set()) && named(next).is_some() {
+            let text = format!(
+                "{word}: the option's value is missing before {next}. Check for an empty variable. If the value does \
+                 begin so, write {word}=VALUE\n"
+            );
+            return Err(Error::raw(ErrorKind::InvalidValue, text));
+        }
+    }
+    Ok(())
 }
 
 /// Removes passwords and control characters from the arguments that an error quotes.
@@ -88,6 +115,10 @@ fn redacted(mut error: Error, arguments: &[String]) -> Error {
         let Some(ContextValue::String(text)) = error.get(kind).filter(|it| !it.to_string().is_empty()).cloned() else {
             continue;
         };
+        // In other errors, this is our own description of an option.
+        if kind == ContextKind::InvalidArg && error.kind() != ErrorKind::UnknownArgument {
+            continue;
+        }
         // A second operand of `import` may be the rest of a password that has a space.
         let is_operand = error.kind() == ErrorKind::UnknownArgument && !text.starts_with('-');
         let is_secret = is_operand && arguments.iter().any(|it| it == "import");
@@ -117,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_and_patterns_add_up_and_other_repeats_are_refused() {
+    fn lists_and_patterns_add_up_and_other_repeats_and_missing_values_are_refused() {
         for (line, expected) in [
             ("--config c import s --exclude a,b --exclude -c", r#"config: ["c"] & excluded: ["a,b", "-c"]"#),
             ("--config=c status --json", r#"Status & config: ["c"] & json: true"#),
@@ -131,6 +162,13 @@ mod tests {
             ("member --timeout 1 list --timeout 2", "--timeout is given twice"),
             ("member --user a list --user b", "--user is given twice"),
             ("member --data d recover --data e", "--data is given twice"),
+            ("--data --hold-version", "--data: the option's value is missing before --hold-version"),
+            ("--data --max-memory=1gb", "--data: the option's value is missing before --max-memory."),
+            ("--data d --password-file --insecure", "--password-file: the option's value is missing"),
+            ("import s --exclude --existing", "--exclude: the option's value is missing"),
+            ("status --user --json", "--user: the option's value is missing"),
+            ("member recover --data --force", "--data: the option's value is missing"),
+            ("import s --match=--json --match --other", r#"patterns: ["--json", "--other"]"#),
         ] {
             let arguments = Vec::from_iter(["program"].into_iter().chain(line.split(' ')).map(str::to_owned));
             let result = parse(&arguments).map_or_else(|error| error.to_string(), |it| format!("{it:?}"));

@@ -9,7 +9,7 @@ use log::info;
 
 use super::cluster::LostLeader;
 use super::forwarding;
-use super::log::{Batch, divergence};
+use super::log::{Batch, LeaderTime, divergence};
 use super::peers::{LinkState, Peers};
 use super::state::Member;
 use leasekv::consensus::snapshot::Snapshot;
@@ -17,6 +17,17 @@ use leasekv::consensus::{Envelope, Index, Message, Time, Write};
 use leasekv::id::Id;
 
 impl Member {
+    /// A reading of the time by which keys expire, if this member leads. The driver keeps it for
+    /// [`resume_leader_time`](Self::resume_leader_time).
+    pub(crate) fn leader_time(&self) -> Option<LeaderTime> {
+        self.core.log_time.leader_time()
+    }
+
+    /// Tells a member that has just started the time of the last term in which it has led.
+    pub(crate) fn resume_leader_time(&mut self, time: LeaderTime) {
+        self.core.log_time.resume(time);
+    }
+
     /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. A new leader
     /// waits out the old leader's lease, counting from the arrival of the last entry; if `now` were before the arrival,
     /// the new leader would stop waiting too soon.

@@ -57,7 +57,7 @@ mod turn;
 mod view;
 
 pub use self::log::{ApplyObserver, Batch};
-pub(crate) use self::log::{Checkpoint, batch, run_without_replies};
+pub(crate) use self::log::{Checkpoint, LeaderTime, batch, run_without_replies};
 pub(crate) use clients::SHORT_REPLY_BYTES;
 pub(crate) use clients::{ClientRoom, REPLY_BYTES_PER_TURN};
 pub use clients::{ConnectionId, Outgoing, Request};

@@ -100,10 +100,11 @@ impl Disk {
         paths.find(|path| path.strip_prefix(directory).is_ok_and(is_finished))
     }
 
-    /// Whether a start needs this path. It does not need the history, the lock, the note, or the server's output.
+    /// Whether a start needs this path. It does not need the history, the lock, the boot clock, the note, or the server's output.
     fn is_data(&self, path: &Path) -> bool {
-        let is_data =
-            |rest: &Path| !["history", "lock", NOTE, ".log"].iter().any(|it| rest.to_string_lossy().contains(it));
+        let is_data = |rest: &Path| {
+            !["history", "lock", "boot-clock", NOTE, ".log"].iter().any(|it| rest.to_string_lossy().contains(it))
+        };
         path.strip_prefix(&self.root).is_ok_and(is_data)
     }
 

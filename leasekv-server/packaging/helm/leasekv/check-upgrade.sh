@@ -11,6 +11,10 @@
 # STRATEGY is the new updateStrategy, TLS is `on` or `off`, and PATIENCE is the number of seconds to wait for readiness.
 set -u
 
+# All members must stay ready for this many seconds. While an earlier upgrade is replacing pods, all look ready from the
+# moment when a new one is, through its next readiness probe (2 s), until the following pod's preStop (5 s) has ended.
+STEADY=${STEADY:-12}
+
 # Prints the body of a page. Takes the address and the path.
 get() {
     # shellcheck disable=SC2016 # The inner shell expands these.
@@ -22,10 +26,11 @@ resolves() { getent ahosts "$1" >/dev/null; }
 gauge() { echo "$metrics" | sed -n "s/^leasekv_$1 \([^.]*\).*/\1/p"; }
 refuse() {
     printf '%s\n' "The upgrade is refused, and nothing has changed." "$@" \
-        "To upgrade without this check, as after a bad image, set upgradeCheck.enabled=false." >&2
+        "upgradeCheck.enabled=false skips this check, but the upgrade may then cost the majority." >&2
     exit 1
 }
 
+ready_since=
 while :; do
     pods=0 voters=0 ready_voters=0 switches_tls=false problems=()
     for address in "$@"; do
@@ -59,7 +64,17 @@ while :; do
         # Otherwise no pod exists, as when Argo CD runs this before the first installation.
         problems+=("DNS does not answer, so the members cannot be found.")
     fi
-    [ ${#problems[@]} -gt 0 ] || exit 0
-    [ $SECONDS -lt "$PATIENCE" ] || refuse "${problems[@]}" 'See "Repair an unready pod" in docs/server/kubernetes.md.'
-    sleep 2
+    if [ ${#problems[@]} -gt 0 ]; then
+        ready_since=
+        [ $SECONDS -lt "$PATIENCE" ] || refuse "${problems[@]}" \
+            'If an earlier upgrade is still replacing pods, wait for it. Otherwise see "Repair an unready pod" in docs/server/kubernetes.md.'
+    elif [ $pods = 0 ]; then
+        exit 0
+    elif [ -z "$ready_since" ]; then
+        ready_since=$SECONDS
+        echo "All members are ready. They must stay so for $STEADY s."
+    elif [ $((SECONDS - ready_since)) -ge "$STEADY" ]; then
+        exit 0
+    fi
+    sleep 1
 done

@@ -21,7 +21,7 @@ replicaCount: 3
 # With RollingUpdate, an upgrade replaces the pods one at a time. With OnDelete, a pod keeps its settings until you delete it.
 updateStrategy: RollingUpdate
 # A job that runs before each upgrade. It refuses a replicaCount below the number of voters. With RollingUpdate, it also
-# refuses while a member is not ready, or if TLS is turned on or off. It must be able to reach the members' port 7080, and
+# refuses unless all members stay ready for 12 s, or if TLS is turned on or off. It must be able to reach the members' port 7080, and
 # shares their image, podLabels, nodeSelector, tolerations and security contexts.
 upgradeCheck:
   enabled: true

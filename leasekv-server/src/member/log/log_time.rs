@@ -36,6 +36,8 @@
 //!   reports and of the time by its own wall clock. The result is never less than the anchor's timestamp plus the time
 //!   since startup. So the downtime counts, but one fast wall clock cannot expire keys early if a peer reports a
 //!   correct time.
+//! - A former leader needs neither, if only its process has restarted and its log has no entry of a later term. Its
+//!   monotonic clock has kept running, so the driver [tells it](LogTime::resume) the time of its last term.
 //! - The reply to `TIME` expires no key, so a follower uses a [more accurate estimate](LogTime::us_at) for it.
 //! - In log version 1, the log time is simply the wall clock.
 //!
@@ -113,6 +115,16 @@ impl Reading {
     }
 }
 
+/// A reading of a leader's log time, which the driver keeps across a restart of the process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LeaderTime {
+    /// The cluster's random ID, or 0 if its log has none. Another cluster has another log time.
+    pub(crate) cluster_id: u64,
+    pub(crate) term: Term,
+    pub(crate) ms: u64,
+    pub(crate) at: Time,
+}
+
 /// The entry from which a member extrapolates the log time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Anchor {
@@ -147,6 +159,8 @@ pub(crate) struct LogTime {
     /// The peers' reports, and when they arrived. They are updated only while `anchor` is an entry that was read from
     /// disk.
     reports: Vec<(TimeReport, Time)>,
+    /// The time of the last term in which this member led before its restart; see [`resume`](Self::resume).
+    resumed: Option<LeaderTime>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
     /// For each peer, the last log index that it may have reloaded from disk in a restart. A peer cannot learn the time
@@ -164,6 +178,24 @@ impl LogTime {
         let reading = Reading { ms: clock.ms(), at: consensus.now() };
         let anchor = Anchor { term: consensus.log().base().term, reading, is_restored: true };
         LogTime { anchor, restored: consensus.log().last(), new_cluster_id, ..LogTime::default() }
+    }
+
+    /// A reading of the log time, if this member leads. It stays the same during the term, unless the log version changes.
+    pub(crate) fn leader_time(&self) -> Option<LeaderTime> {
+        let (term, Reading { ms, at }) = self.leading.filter(|_| self.version().has_own_clock())?;
+        Some(LeaderTime { cluster_id: self.clock.cluster_id().unwrap_or(0), term, ms, at })
+    }
+
+    /// Records the time of a term in which an earlier process of this member has led. That is ignored if the restored
+    /// log has an entry of a later term, whose leader may have had an earlier time.
+    pub(crate) fn resume(&mut self, time: LeaderTime) {
+        self.resumed = Some(time).filter(|it| it.term >= self.restored.term);
+    }
+
+    /// The term and the reading from [`resume`](Self::resume), if they are of the cluster that has this `clock`.
+    fn resumed_in(&self, clock: Clock) -> Option<(Term, Reading)> {
+        let time = self.resumed.filter(|it| it.cluster_id == clock.cluster_id().unwrap_or(0))?;
+        Some((time.term, Reading { ms: time.ms, at: time.at }))
     }
 
     /// The current version of the log format. A leader switches to a new version when it appends the upgrade entry, a
@@ -228,12 +260,15 @@ impl LogTime {
         self.extrapolate_from(anchor, now).max(answer.map_or(0, |(_, reading)| reading.ms_at(now)))
     }
 
-    /// Extrapolates the log time from `anchor`. If the anchor was read from disk, its age is unknown, so the wall clock
-    /// and the peers' reports are used too.
+    /// Extrapolates the log time from `anchor`. If the anchor was read from disk, its age is unknown. The time of
+    /// this member's last term as leader is then used, or else the wall clock and the peers' reports.
     fn extrapolate_from(&self, anchor: Anchor, now: Time) -> u64 {
         let least_ms = anchor.reading.ms_at(now);
         if !anchor.is_restored {
             return least_ms;
+        }
+        if let Some((_, reading)) = self.resumed_in(self.clock) {
+            return reading.ms_at(now).max(least_ms);
         }
         let by_time_of_day = |reading: Reading| self.clock.to_log_ms(reading.ms_at(now));
         let reported = self.reports.iter().map(|&(report, at)| match report {
@@ -253,6 +288,11 @@ impl LogTime {
     /// subtracted from the value. Such drift adds up during a long partition.
     pub(crate) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
         let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
+        if let Some((term, reading)) =
+            self.resumed_in(clock).filter(|(term, _)| anchor.is_restored && *term == anchor.term)
+        {
+            return TimeReport::Counted { term: term.0, ms: reading.ms_at(now) };
+        }
         if anchor.is_restored || !clock.log_version().has_own_clock() {
             return TimeReport::TimeOfDay { unix_ms: self.wall_clock.ms_at(now) };
         }
@@ -547,6 +587,25 @@ mod tests {
             let mut time = follower();
             time.note_answer(Term(term), ms, at(at_ms));
             assert_eq!(time.new_leader_ms(anchor, at(3_000)), expected, "term {term}, {ms} at {at_ms}");
+        }
+    }
+
+    #[test]
+    fn a_former_leader_resumes_its_time_unless_its_log_has_a_later_term_or_another_cluster_id() {
+        for (cluster_id, term, ms, expected) in [
+            (0, 2, 20_000, 20_100),
+            (0, 3, 60_000, 60_100),
+            (0, 2, 5_000, 10_100),
+            (0, 1, 20_000, 50_100),
+            (7, 2, 20_000, 50_100),
+        ] {
+            let restored = LogId { term: Term(2), index: Index(9) };
+            let mut time = LogTime { restored, wall_clock: reading(50_000, 0), ..follower() };
+            time.anchor.is_restored = true;
+            time.resume(LeaderTime { cluster_id, term: Term(term), ms, at: at(0) });
+            assert_eq!(time.ms_at(at(100)), expected, "term {term}, {ms}");
+            time.anchor.is_restored = false;
+            assert_eq!(time.ms_at(at(100)), 10_100, "a new entry replaces it");
         }
     }
 

@@ -40,6 +40,7 @@ pub(super) use self::core::{Core, Leadership};
 pub use batch::Batch;
 pub(super) use format::{Format, Upgrade};
 pub(super) use freshness::Freshness;
+pub(crate) use log_time::LeaderTime;
 pub use observer::ApplyObserver;
 pub(super) use pacing::Pacing;
 pub(super) use progress::{MAX_TURN_GAP, Progress};

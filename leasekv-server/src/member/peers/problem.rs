@@ -49,8 +49,8 @@ impl fmt::Display for Problem {
             ),
             Problem::Empty(id) => write!(
                 f,
-                "this directory is empty, but member {id} has data. A new member gets it from the leader in a moment. If this lasts, \
-                 most members have lost their directories: put them back, or stop member {id} and run `leasekv-server member recover` there, or print its data with --dump --data DIR"
+                "this directory is empty, but member {id} has data, and no leader sends it. Start the members that do not run. \
+                 If most members have lost their directories: put them back, or stop member {id} and run `leasekv-server member recover` there, or print its data with --dump --data DIR"
             ),
             Problem::Unknown(id) => write!(
                 f,

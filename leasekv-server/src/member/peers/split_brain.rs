@@ -58,7 +58,7 @@ pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
 /// Part of the message of a [`Stop`], which other servers read. A single server asks the other addresses in its
 /// `--members` for `INFO`. If a reply's `not_ready_reason` has this text, that server serves no clients, so the single
-/// server need not stop.
+/// server need not stop, unless only the other has keys.
 ///
 /// The message of [`Stop::Rejected`] omits the text on purpose. The peer that has rejected the member is still running,
 /// so the member's cluster may still serve, and the single server must stop.
@@ -73,6 +73,8 @@ pub(crate) const UNCHECKED_FIELD: &str = "split_brain_warning";
 pub(crate) struct Evidence {
     /// Whether this single server still waits for the first answers of the other addresses in its `--members`.
     pub(crate) awaits_listed: bool,
+    /// Whether this single server, which is still starting, waits for a listed server to stop serving.
+    pub(crate) awaits_stop: bool,
     /// An address in `--members` at which a member of another cluster has answered.
     pub(crate) listed_member: Option<String>,
     /// A warning for each address in `--members` at which a server answers, but its cluster cannot be determined.
@@ -90,7 +92,7 @@ pub(crate) enum ServingState {
     Serving,
     /// The cluster's only voter has just started. It holds requests for up to a second, until the other servers have
     /// answered. A sole voter needs no other member for a quorum, so nothing else would keep it from serving outdated
-    /// data in that time.
+    /// data in that time. It holds them longer while it [waits for a server to stop](Evidence::awaits_stop).
     Starting,
     Stopped(Stop),
 }
@@ -127,7 +129,7 @@ pub(super) struct Situation {
 impl Evidence {
     /// Decides from the evidence whether the member may serve.
     pub(super) fn serving_state(&self, now: Time, situation: Situation) -> ServingState {
-        let Evidence { awaits_listed, listed_member, divergence, forgotten_peer, unchecked: _ } = self;
+        let Evidence { awaits_listed, awaits_stop, listed_member, divergence, forgotten_peer, unchecked: _ } = self;
         let Situation { was_always_alone, is_sole_voter, is_in_startup_wait, takes_part, refused } = situation;
         // A removed member exits instead.
         let rejected = refused.filter(|problem| !matches!(problem, Problem::Refused(_, Refusal::Removed)));
@@ -137,7 +139,7 @@ impl Evidence {
             let caller = forgotten_peer.filter(|(_, at)| now.since(*at) < CALLER_TIMEOUT);
             stop = stop.or(listed_member.clone().map(Stop::ListsMember)).or(caller.map(|(id, _)| Stop::ForgotPeer(id)));
         }
-        let is_waiting = is_in_startup_wait && (*awaits_listed || !takes_part);
+        let is_waiting = *awaits_stop || is_in_startup_wait && (*awaits_listed || !takes_part);
         match stop {
             Some(stop) => ServingState::Stopped(stop),
             None if is_waiting && is_sole_voter => ServingState::Starting,

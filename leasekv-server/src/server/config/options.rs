@@ -4,11 +4,11 @@
 //! line takes precedence. Interpreting the values is left to the caller.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::values::{read_bytes, read_duration};
+pub(crate) use crate::redaction::{check_path, shown};
 use leasekv::text;
 
 /// The definition of an option: its name and its texts for `--help`.
@@ -274,27 +274,6 @@ fn redis_advice(name: &str) -> &'static str {
     match name.to_lowercase().as_str() {
         "requirepass" | "masterauth" => "; put the password into a file, and name that with password-file = FILE",
         _ => "",
-    }
-}
-
-/// Refuses a URL or `USER:PASSWORD@HOST` in place of a path, unless that path exists. Later messages can then show paths
-/// as they are.
-pub(crate) fn check_path(text: &str) -> Result<(), &'static str> {
-    let is_url = |(front, rest): (&str, &str)| !front.contains('/') && (rest.starts_with("//") || rest.contains('@'));
-    match text.split_once(':').is_some_and(is_url) && !Path::new(text).exists() {
-        true => Err("expected a path, not a URL"),
-        false => Ok(()),
-    }
-}
-
-/// Formats a user's text for an error message: without control characters, without a URL or the login in
-/// `USER:PASSWORD@HOST`, and visible even if it is empty.
-pub(crate) fn shown(text: &str) -> String {
-    match text.rsplit_once('@').filter(|(front, _)| front.contains(':')) {
-        _ if text.contains("://") => "(redacted)".to_owned(),
-        Some((_, host)) => text::printable(&format!("(redacted)@{host}")),
-        None if text.is_empty() => "\"\"".to_owned(),
-        None => text::printable(text),
     }
 }
 

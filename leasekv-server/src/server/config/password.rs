@@ -12,6 +12,7 @@ use subtle::ConstantTimeEq;
 
 use super::fatal::Fatal;
 use super::files::Source;
+use crate::redaction::shown_password_file;
 use leasekv::text;
 
 /// The environment variable that may contain the password.
@@ -56,10 +57,13 @@ impl Password {
         if text.is_empty() || text.len() > 512 {
             return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
         }
-        let multiline_warning = || {
-            lines(text).nth(1).map(|_| format!("{origin}: line 2 has more text, which counts as part of the password"))
+        let other_warning = || match lines(text).nth(1) {
+            Some(_) => Some(format!("{origin}: line 2 has more text, which counts as part of the password")),
+            None => {
+                is_comment(text).then(|| format!("{origin}: line {line} looks like a comment, but is the password"))
+            }
         };
-        let warnings = white_space_warning(origin, line, text).or_else(multiline_warning).into_iter().collect();
+        let warnings = white_space_warning(origin, line, text).or_else(other_warning).into_iter().collect();
         Ok(Password {
             text: text.to_owned(),
             user: None,
@@ -100,8 +104,8 @@ impl Password {
         Ok(password.transpose()?.map(|it| Password { file: file.map(Path::to_owned), ..it }))
     }
 
-    /// Reads the second password, and adds it to `first`. A blank file or variable means that there is no second
-    /// password.
+    /// Reads the second password, and adds it to `first`. A file or variable that is blank, or has only comments,
+    /// means that there is no second password.
     pub(super) fn with_second(
         first: Option<Password>,
         source: Source<'_>,
@@ -114,8 +118,10 @@ impl Password {
             return Ok(first);
         };
         let text = text.trim_end_matches(['\r', '\n']);
-        let second = (!text.trim().is_empty()).then(|| Password::new(&origin, 1, text)).transpose()?;
-        let (second, warnings) = second.map(|it| (Some(it.text), it.warnings)).unwrap_or_default();
+        let (second, warnings) = match filled_lines(text).all(|(line, _)| is_comment(line)) {
+            true => (None, Vec::from_iter(comment_warning(&origin, text))),
+            false => Password::new(&origin, 1, text).map(|it| (Some(it.text), it.warnings))?,
+        };
         match first {
             None if second.is_some() => {
                 Err(format!("{origin} needs --password-file FILE or {PASSWORD_VARIABLE}").into())
@@ -150,6 +156,10 @@ impl Password {
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {
         self.warnings.iter().map(String::as_str)
+    }
+
+    pub(super) fn add_warning(&mut self, warning: String) {
+        self.warnings.push(warning);
     }
 
     /// The passwords that are accepted.
@@ -196,13 +206,17 @@ fn read_secret(
 /// Reads the file that `option` names. Returns `(origin, text)`, where `origin` has the option and the path for error
 /// messages.
 pub(super) fn read_text(source: Source<'_>, option: &str, path: &Path) -> Result<(String, String), Fatal> {
-    let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
+    let origin = match option {
+        "--users-file" => format!("{option} {}", text::printable(&path.to_string_lossy())),
+        _ => format!("{option} {}", shown_password_file(path)),
+    };
     let bytes = source.read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
     let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
     Ok((origin, text.to_owned()))
 }
 
-/// Reads the passwords for the standalone port: one per line. Blank lines are ignored.
+/// Reads the passwords for the standalone port: one per line. Blank lines are ignored, and so are comments, unless
+/// there is only one line.
 ///
 /// # Errors
 ///
@@ -220,11 +234,36 @@ pub(crate) fn standalone_passwords(
     let Some((origin, text)) = secret else {
         return Ok(Vec::new());
     };
-    let lines: Vec<_> = lines(&text).zip(1..).filter(|(line, _)| !line.trim().is_empty()).collect();
-    match lines.len() {
-        1 | 2 => lines.into_iter().map(|(line, number)| Ok(Password::new(&origin, number, line)?)).collect(),
-        count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}").into()),
+    let (mut lines, mut warning) = (Vec::from_iter(filled_lines(&text)), None);
+    if lines.len() > 1 {
+        lines.retain(|(line, _)| !is_comment(line));
+        warning = comment_warning(&origin, &text);
     }
+    if !matches!(lines.len(), 1 | 2) {
+        return Err(format!("{origin}: expected one or two passwords, one per line, but found {}", lines.len()).into());
+    }
+    let passwords = lines.into_iter().map(|(line, number)| Password::new(&origin, number, line));
+    let mut passwords = passwords.collect::<Result<Vec<_>, _>>()?;
+    passwords[0].warnings.extend(warning);
+    Ok(passwords)
+}
+
+/// The lines that are not blank, with their numbers.
+fn filled_lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+    lines(text).zip(1..).filter(|(line, _)| !line.trim().is_empty())
+}
+
+/// Whether the first word of a line is `#`, as in the header that a template engine adds. Anybody could guess such a
+/// line. A generated password may begin with `#` too, but has no space.
+fn is_comment(line: &str) -> bool {
+    line.split_whitespace().next() == Some("#")
+}
+
+/// Returns a warning that names the first comment in `text`, if there is one. It does not quote the line, which may be
+/// meant as a password.
+fn comment_warning(origin: &str, text: &str) -> Option<String> {
+    let (_, number) = filled_lines(text).find(|(line, _)| is_comment(line))?;
+    Some(format!("{origin}: line {number} is no password, because a line that begins with # and a space is a comment"))
 }
 
 /// Splits a text at LF, CR LF and CR.
@@ -289,11 +328,27 @@ mod tests {
         let both = Password::with_second(first, Source::Disk, Some(file.path()), |_| Some("ignored".into()));
         let both = both.expect("it is valid").expect("it is set");
         assert_eq!((both.text(), accepts(&both)), ("first", [true, true, false]));
-        write("\n");
-        assert_eq!(
-            accepts(&both.read_again(Source::Disk).expect("it is valid").expect("it has a file")),
-            [true, false, false]
-        );
+        for (text, warnings) in [("\n", 0), ("# managed\n", 1), ("#\n# managed\n\n", 1)] {
+            write(text);
+            let only = both.read_again(Source::Disk).expect("it is valid").expect("it has a file");
+            assert_eq!((Vec::from_iter(only.accepted()), only.warnings.len()), (vec!["first"], warnings), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_comment_beside_another_line_is_no_standalone_password() {
+        for (text, expected, warning) in [
+            ("# managed\nsecret\n", &["secret"][..], "line 1 is no password"),
+            ("a\r\n\r\n#\r\n  #\tnext\r\nb", &["a", "b"], "line 3 is no password"),
+            ("#a\nb #", &["#a", "b #"], ""),
+            ("\n# a\n", &["# a"], "line 2 looks like a comment, but is the password"),
+            ("#\n# managed\n", &[], ""),
+        ] {
+            let passwords = standalone_passwords(Source::Disk, None, Some(text.into())).unwrap_or_default();
+            assert_eq!(Vec::from_iter(passwords.iter().map(Password::text)), expected, "{text:?}");
+            let warnings = String::from_iter(passwords.iter().flat_map(Password::warnings));
+            assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{text:?}: {warnings}");
+        }
     }
 
     #[test]

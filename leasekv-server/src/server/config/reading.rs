@@ -45,6 +45,7 @@ impl Settings {
     ) -> Result<Settings, Fatal> {
         let mut settings = defaults();
         addresses::read(&mut given, &mut settings)?;
+        settings.is_data_from_file = !given.is_on_command_line("data");
         let data = given.take("data", "the path of a directory", read_path)?;
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         settings.data =
@@ -91,6 +92,7 @@ fn defaults() -> Settings {
         is_learner: false,
         advertise: None,
         data: PathBuf::new(),
+        is_data_from_file: false,
         cluster: None,
         password: None,
         password_error: None,

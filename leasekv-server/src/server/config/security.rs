@@ -56,12 +56,20 @@ pub(super) fn read(
     if settings.password.is_none() && !is_insecure {
         refuse_exposure(settings)?;
     }
-    match (file, settings.listen_standalone) {
-        (Some(_), None) => {
-            Err("--standalone-password-file has no effect without --listen-standalone IP:PORT".to_owned().into())
+    let has_variable = variable(STANDALONE_PASSWORD_VARIABLE).is_some_and(|text| !text.is_empty());
+    let has_no_effect = |name| format!("{name} has no effect without --listen-standalone IP:PORT");
+    match &mut settings.password {
+        _ if settings.listen_standalone.is_some() => {}
+        _ if file.is_some() => return Err(has_no_effect("--standalone-password-file").into()),
+        _ if !has_variable => {}
+        // Servers with and without a standalone port may share an environment, and no port is left open.
+        Some(password) => password.add_warning(has_no_effect(STANDALONE_PASSWORD_VARIABLE)),
+        None => {
+            let problem = has_no_effect(STANDALONE_PASSWORD_VARIABLE);
+            return Err(format!("{problem}. Add that option, or set {PASSWORD_VARIABLE} instead").into());
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 /// Reads the TLS options; `None` if TLS is off. A server with other members needs `--tls-ca` to verify them.

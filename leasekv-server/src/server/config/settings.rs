@@ -37,6 +37,8 @@ pub struct Settings {
     /// The address at which clients and other members reach this member, if the options contain one.
     pub advertise: Option<String>,
     pub data: PathBuf,
+    /// Whether `data` is from a config file. If it is relative, its meaning then changes with the working directory.
+    pub is_data_from_file: bool,
     /// The cluster's ID, if the options contain one.
     pub cluster: Option<u128>,
     /// The password for clients and other members.

@@ -4,10 +4,14 @@
 //! still hold. So it refuses wherever the path or the directory shows a mistake. A directory that already has a store
 //! is never refused here, so that every server survives an upgrade.
 
+mod mounts;
+mod permissions;
+
 use std::path::{Path, PathBuf};
 
 use log::warn;
 
+use self::mounts::{FSTAB, missing_mount};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::options::shown;
 use crate::server::config::safeguards::Safeguards;
@@ -31,6 +35,9 @@ pub(super) fn check(settings: &Settings, safeguards: Safeguards) -> Result<(), F
     if has_variable(&data.to_string_lossy()) {
         return Err(refusal("variables are not expanded, and only a shell expands ~; give the full path").into());
     }
+    if data.to_string_lossy().starts_with('-') {
+        return Err(refusal("this looks like an option. Check for an empty variable, or begin the path with ./").into());
+    }
     if let Some(file) = redis_files(data).first() {
         let file = shown_path(file);
         return Err(refusal(&format!(
@@ -38,19 +45,36 @@ pub(super) fn check(settings: &Settings, safeguards: Safeguards) -> Result<(), F
         ))
         .into());
     }
-    if data.is_symlink() && data.try_exists().is_ok_and(|is| !is) {
+    if data.is_symlink() && is_missing(data) {
         return Err(Fatal::transient(refusal(
             "it is a link to a directory that does not exist. Mount its volume, or create that directory",
         )));
     }
-    // A missing parent is the usual sign of a volume that is not mounted. A server with peers is safe without this
-    // check, because it asks them before it serves. The error is transient, so that systemd retries.
-    if let Some(parent) = data.parent().filter(|it| is_alone && it.is_absolute() && it.try_exists().is_ok_and(|is| !is))
-    {
-        let quoted = shlex::try_quote(&shown_path(parent)).unwrap_or_default().into_owned();
+    // This holds for a server with peers too. It would replace the member whose data is on the volume, and if all lack
+    // their volumes, they would found an empty cluster. The error is transient, so that systemd retries.
+    if let Some(point) = missing_mount(data) {
         return Err(Fatal::transient(refusal(&format!(
-            "its parent directory does not exist. If this server has run before, mount its volume. For a new, empty \
-             store, run `mkdir -p {quoted}`"
+            "{} is a mount point in {FSTAB}, and is not mounted. Mount it. If that volume is no longer used, remove its \
+             line from {FSTAB}",
+            shown_path(&point)
+        ))));
+    }
+    // The next two signs are weaker. A server with peers does without them, because it asks those before it serves.
+    if is_alone && settings.is_data_from_file && data.is_relative() && is_missing(data) {
+        let full = std::path::absolute(data).unwrap_or_else(|_| data.clone());
+        return Err(refusal(&format!(
+            "the config file has a relative path, which depends on the working directory, and {} does not exist. If \
+             this server has run before, give the full path of its directory. {}",
+            shown_path(&full),
+            mkdir_advice(&full)
+        ))
+        .into());
+    }
+    // A missing parent is the usual sign of any other volume that is not mounted.
+    if let Some(parent) = data.parent().filter(|it| is_alone && it.is_absolute() && is_missing(it)) {
+        return Err(Fatal::transient(refusal(&format!(
+            "its parent directory does not exist. If this server has run before, mount its volume. {}",
+            mkdir_advice(parent)
         ))));
     }
     if !is_alone && has_unguarded_cluster_port(settings, safeguards) {
@@ -64,13 +88,27 @@ pub(super) fn check(settings: &Settings, safeguards: Safeguards) -> Result<(), F
     Ok(())
 }
 
-/// Handles the mistakes that [`check`] refuses for a new store, once the store is open.
+/// Handles the mistakes that [`check`] refuses for a new store, once the store is open. Also closes its files to other
+/// users.
 ///
 /// If only the standalone port has a password, a single server asks for it at the cluster port too. A member that
 /// `has_peers` cannot do that, because its peers send no password.
 pub(super) fn guard_open_store(settings: &mut Settings, safeguards: Safeguards, has_peers: bool) {
     for file in redis_files(&settings.data) {
         warn!("{} is ignored: leasekv does not read the files of Redis. {IMPORT}", shown_path(&file));
+    }
+    if let Some(point) = missing_mount(&settings.data) {
+        warn!(
+            "{} is a mount point in {FSTAB}, and is not mounted. Mounting it would hide this server's data",
+            shown_path(&point)
+        );
+    }
+    if let Some((path, error)) = permissions::restrict(&settings.data).first() {
+        warn!(
+            "cannot remove the permissions of other users from {}: {error}. As its owner, run `chmod -R o= {}`",
+            shown_path(path),
+            quoted(&settings.data)
+        );
     }
     match has_peers {
         _ if !has_unguarded_cluster_port(settings, safeguards) => {}
@@ -106,6 +144,19 @@ fn redis_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::from_iter(entries.map(|entry| entry.path()).filter(is_of_redis));
     files.sort();
     files
+}
+
+fn is_missing(path: &Path) -> bool {
+    path.try_exists().is_ok_and(|is| !is)
+}
+
+fn mkdir_advice(directory: &Path) -> String {
+    format!("For a new, empty store, run `mkdir -p {}`", quoted(directory))
+}
+
+/// A path as a word for the shell.
+fn quoted(path: &Path) -> String {
+    shlex::try_quote(&shown_path(path)).unwrap_or_default().into_owned()
 }
 
 fn shown_path(path: &Path) -> String {

@@ -41,7 +41,7 @@ use crate::redis::{Kind, Spec, find};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::files::FileContents;
 use crate::server::config::settings::{Password, Settings};
-use crate::server::process::node::Node;
+use crate::server::process::node::{FIRST_START_GRACE, Node};
 use crate::server::session::commands::members::{COMMAND, State};
 use crate::server::storage::identity;
 use leasekv::disk::DirectoryOwner;
@@ -121,10 +121,10 @@ pub(crate) fn find_identity(
     password: impl Fn() -> Option<Password>,
     report: impl Fn(String),
 ) -> DirectoryOwner {
-    let (ticket, mut settings) = (rand::random(), settings.clone());
+    let (ticket, mut settings, started) = (rand::random(), settings.clone(), Instant::now());
     loop {
         settings.password = password();
-        match round(&settings, refusal, joiners, ticket) {
+        match round(&settings, refusal, joiners, ticket, started.elapsed()) {
             Ok(owner) => return owner,
             Err(reason) => report(format!("this directory is empty, and {}", printable(&reason))),
         }
@@ -133,8 +133,14 @@ pub(crate) fn find_identity(
 }
 
 /// Runs one round. Returns this server's new identity, or the reason why it must wait. `ticket` is a random number by
-/// which the leader recognizes a repeated join request.
-fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: u64) -> Result<DirectoryOwner, String> {
+/// which the leader recognizes a repeated join request, and `waited` is the time since the first round.
+fn round(
+    settings: &Settings,
+    refusal: Option<&str>,
+    joiners: &Joiners,
+    ticket: u64,
+    waited: Duration,
+) -> Result<DirectoryOwner, String> {
     let (answers, memberships): (Vec<_>, Vec<_>) = ask_others(settings).into_iter().unzip();
     let known = answers.iter().zip(memberships).filter_map(|((address, _), membership)| Some((*address, membership?)));
     check_one_cluster(&Vec::from_iter(known))?;
@@ -160,8 +166,9 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
     let owner = cluster.join(ticket, |_| ()).map_err(|problem| {
         let problem = problem.trim_start_matches(TIMED_OUT);
         let mut reason = format!("this server waits to join the cluster at {at}: {problem}");
-        if is_minority {
-            reason += ". If this lasts, start the members that do not run, or put lost directories back. If most are lost for \
+        // A minority is normal for a while, if the members start at different times.
+        if is_minority && waited >= FIRST_START_GRACE {
+            reason += ". Start the members that do not run, or put lost directories back. If most are lost for \
                        good, stop all members, run `leasekv-server member recover` on one that has data, and start them again";
         }
         reason
@@ -214,10 +221,22 @@ fn ask_others(settings: &Settings) -> Vec<(Answer<'_>, Option<Membership>)> {
     })
 }
 
-/// Another server that the split-brain check has found. It belongs to a cluster, and has not stopped serving because of
-/// a split brain.
+/// What the split-brain check has found at an address.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Finding {
+    /// Nothing answers, or the server is still loading. It may serve clients all the same.
+    Silence,
+    /// The server has no store yet, or is this process itself.
+    NoOtherMember,
+    Member(OtherMember),
+}
+
+/// Another server that the split-brain check has found. It belongs to a cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OtherMember {
+    /// Whether it has stopped serving because of a split brain.
+    pub has_stopped: bool,
+    pub has_keys: bool,
     /// False, for example, while it starts or has no leader.
     pub is_ready: bool,
     /// Whether clients are using that server; see [`is_used`].
@@ -234,19 +253,16 @@ pub(crate) enum CheckError {
     Unreadable(String),
 }
 
-/// Looks for another cluster member at `address`, for the split-brain check. Returns `None` if there is no member, if
-/// it has stopped serving, or if it is this process itself. A process can be reachable under several names, so it is
-/// recognized by the `run_id` in `INFO`.
+/// Looks for another cluster member at `address`, for the split-brain check. This process can be reachable under
+/// several names, so it is recognized by the `run_id` in `INFO`.
 ///
 /// # Errors
 /// If a server replies at `address`, but cannot be checked. A server that is down or still loading is not an error.
-pub(crate) fn find_other_member(
-    address: &str,
-    settings: &Settings,
-    run_id: &[u8],
-) -> Result<Option<OtherMember>, CheckError> {
+pub(crate) fn find_other_member(address: &str, settings: &Settings, run_id: &[u8]) -> Result<Finding, CheckError> {
     let server = Server::resolve_and_connect(address, settings, TIMEOUT);
-    server.and_then(|server| other_member(server, run_id)).or_else(|error| classify_failure(error).map(|()| None))
+    server
+        .and_then(|server| other_member(server, run_id))
+        .or_else(|error| classify_failure(error).map(|()| Finding::Silence))
 }
 
 /// Classifies a failed request. Returns `Ok` if the failure means that no member is serving at that address.
@@ -280,24 +296,27 @@ fn not_leasekv_error() -> RequestError {
 }
 
 /// Asks a connected server whether it is another cluster member; see [`find_other_member`].
-fn other_member(mut server: Server, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
+fn other_member(mut server: Server, run_id: &[u8]) -> Result<Finding, RequestError> {
     if State::parse(&server.request(&[COMMAND, "STATE"])?).ok_or_else(not_leasekv_error)? != State::Member {
-        return Ok(None);
+        return Ok(Finding::NoOtherMember);
     }
     // Use `INFO`, because a starting server replies to it at once, whereas it delays commands that access keys.
     parse_other_member(&server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?, run_id)
 }
 
-/// Reads a member's reply to `INFO`. Returns `None` if the reply is from this process, whose ID is `run_id`, or if the
-/// member has stopped serving because of a split brain.
-fn parse_other_member(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
-    let other_run_id = info_field(info.as_bytes(), "run_id").ok_or_else(not_leasekv_error)?;
+/// Reads a member's reply to `INFO`. `run_id` is the ID of this process.
+fn parse_other_member(info: &str, run_id: &[u8]) -> Result<Finding, RequestError> {
+    if info_field(info.as_bytes(), "run_id").ok_or_else(not_leasekv_error)? == hex(run_id) {
+        return Ok(Finding::NoOtherMember);
+    }
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
-    let is_other = other_run_id != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
+    let has_keys = info.contains(":keys=");
     let called = info.lines().filter_map(|line| find(line.strip_prefix("cmdstat_")?.split_once(':')?.0.as_bytes()));
-    Ok(is_other.then(|| OtherMember {
+    Ok(Finding::Member(OtherMember {
+        has_stopped: field("not_ready_reason").contains(HAS_STOPPED),
+        has_keys,
         is_ready: field("ready") == "1",
-        is_used: is_used(info.contains(":keys="), field("used_memory_peak").parse().unwrap_or(0), called),
+        is_used: is_used(has_keys, field("used_memory_peak").parse().unwrap_or(0), called),
         uptime_seconds: field("uptime_in_seconds").parse().unwrap_or(0),
     }))
 }
@@ -476,10 +495,15 @@ mod tests {
             ("run_id:01;used_memory_peak:1;cmdstat_get:calls=1;cmdstat_set:calls=1", Some((false, true, 0))),
             ("run_id:01;used_memory_peak:1;cmdstat_get:calls=1;cmdstat_info:calls=1", Some((false, false, 0))),
             ("run_id:01;used_memory_peak:0;cmdstat_del:calls=1", Some((false, false, 0))),
-            ("run_id:01;ready:0;not_ready_reason:this server has stopped serving", None),
+            ("run_id:01;ready:0;not_ready_reason:this server has stopped serving", Some((false, false, 0))),
             ("run_id:ab;ready:1", None),
         ] {
-            let member = parse_other_member(&info.replace(';', "\r\n"), &[0xab]).expect(info);
+            let member = match parse_other_member(&info.replace(';', "\r\n"), &[0xab]).expect(info) {
+                Finding::Member(member) => Some(member),
+                Finding::Silence | Finding::NoOtherMember => None,
+            };
+            let flags = (info.contains("stopped"), info.contains("db3"));
+            assert!(member.is_none_or(|it| (it.has_stopped, it.has_keys) == flags), "{info}");
             assert_eq!(member.map(|it| (it.is_ready, it.is_used, it.uptime_seconds)), expected, "{info}");
         }
         assert!(parse_other_member("ready:1", &[0xab]).is_err());

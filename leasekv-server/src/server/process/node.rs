@@ -17,6 +17,8 @@
 //! - A member has *lost files* if files in its data directory were removed or replaced while it was running, and it
 //!   cannot restore them.
 
+mod boot_clock;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -24,6 +26,7 @@ use std::time::Duration;
 
 use log::{Level, error, info, log, warn};
 
+use self::boot_clock::BootClock;
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
 use super::memory::Gauge;
@@ -77,6 +80,8 @@ pub(crate) struct Node {
     /// `None` if the process is not measured.
     pub gauge: Option<Arc<Gauge>>,
     clock: Clock,
+    /// `None` in the simulation, and on a system that does not identify its boots.
+    boot_clock: Option<BootClock>,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
     last_leader: Id,
     /// Whether clients may believe that this member is the leader. Set while it leads, and at startup if its last vote
@@ -170,6 +175,7 @@ impl Node {
         let options = super::mistakes::add_to(options)?;
         let mut node = Node::new(settings, clock, identity, directory, recovered, options)?;
         check(&node)?;
+        node.boot_clock = BootClock::restore(&settings.data, &mut node.member, clock);
         // Empty members cannot tell a first start from lost disks, so they bootstrap a cluster only if all are empty.
         node.peers.await_all();
         let record = node.record_start();
@@ -244,6 +250,7 @@ impl Node {
             checkpoints: Checkpoints::default(),
             gauge: None,
             clock,
+            boot_clock: None,
             last_leader: id,
             has_led,
             working_leader_at: None,
@@ -383,6 +390,9 @@ impl Node {
         let clock = self.clock;
         let clock = || clock.now();
         self.member.advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
+        if let Some(file) = self.boot_clock.as_mut().filter(|_| !self.directory.has_lost_files()) {
+            file.save(&self.member, self.clock);
+        }
         if let Some(checkpoint) = self.member.take_checkpoint() {
             self.checkpoints.add(checkpoint);
         }
@@ -596,7 +606,8 @@ impl Node {
             half_linked_voter: peers.half_linked_voter(),
             degraded_link: member.leader_if_degraded(),
         };
-        (facts.problem(), facts.unready(|| peers.rival(self.now())))
+        let unready = facts.unready(|| peers.rival(self.now()));
+        (facts.problem(), unready.map(|reason| if now < self.starts_until { reason.at_start() } else { reason }))
     }
 
     /// Whether this member has received a snapshot from the leader, and is still writing it to disk. Until that is

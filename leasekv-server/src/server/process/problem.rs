@@ -19,6 +19,8 @@ pub(crate) enum Problem {
     /// - A peer has rejected it for having lost data, or for no longer belonging to the cluster.
     /// - Its data directory is empty, and it cannot rule out that it has lost data.
     NotAdmitted(peers::Problem),
+    /// This member has just started with an empty directory, and the given peer has a log already.
+    AwaitsLog(Id),
     /// This member is new to the cluster, and is waiting for the leader to send it the data.
     Joining,
     /// No leader is known. The ID, if any, names a peer that is missing from the quorum because it has lost its data.
@@ -53,12 +55,22 @@ pub(crate) enum Problem {
 }
 
 impl Problem {
+    /// The reason as it is shown early in a start. A founder is empty for a moment after another one has got the first
+    /// entry, so the advice for lost directories would only alarm.
+    pub(crate) fn at_start(self) -> Problem {
+        match self {
+            Problem::NotAdmitted(peers::Problem::Empty(id)) => Problem::AwaitsLog(id),
+            other => other,
+        }
+    }
+
     /// Whether a healthy member passes through this state when it starts.
     pub(crate) fn is_usual_at_start(&self) -> bool {
         matches!(
             self,
             Problem::Starting
-                | Problem::NotAdmitted(peers::Problem::Empty(_) | peers::Problem::Unknown(_))
+                | Problem::AwaitsLog(_)
+                | Problem::NotAdmitted(peers::Problem::Unknown(_))
                 | Problem::NoLeader(None)
                 | Problem::NoMajority(None)
                 | Problem::Behind
@@ -72,6 +84,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::NotAdmitted(problem) => problem.fmt(f),
+            Problem::AwaitsLog(id) => write!(f, "this directory is empty, but member {id} has a log already, so this member waits for the leader's entries"),
             Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this lasts, see its address and state in `leasekv-server member list`"),
             Problem::NoLeader(missed) => write!(f, "there is no leader{}", RefusedPeer(*missed)),
             Problem::NoMajority(missed) => write!(
@@ -132,11 +145,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_empty_member_advises_a_recovery_only_after_its_start() {
+        let empty = Problem::NotAdmitted(peers::Problem::Empty(Id(2)));
+        let texts = [empty.clone().at_start(), empty].map(|it| it.to_string());
+        assert_eq!(texts.each_ref().map(|it| it.contains("member 0002")), [true; 2]);
+        assert_eq!(texts.map(|it| it.contains("recover") || it.contains("lost")), [false, true]);
+    }
+
+    #[test]
     fn only_the_waits_of_a_healthy_member_are_usual_at_its_start() {
         use Problem::*;
         let (id, unknown, empty) = (Id(2), peers::Problem::Unknown(Id(2)), peers::Problem::Empty(Id(2)));
         let waits = [NoLeader(None), NoMajority(None), Behind, Unlinked(id), Starting];
-        for reason in [NotAdmitted(unknown), NotAdmitted(empty)].iter().chain(&waits) {
+        for reason in [NotAdmitted(unknown), NotAdmitted(empty).at_start()].iter().chain(&waits) {
             assert!(reason.is_usual_at_start(), "{reason:?}");
         }
         let problems = [NotAdmitted(peers::Problem::Stranger(id)), NoLeader(Some(id)), NoMajority(Some(id))];

@@ -86,6 +86,8 @@ fn tokens_fill_the_memory_until_they_are_five_minutes_old() {
     assert_eq!(client.submit_line("ONCE move LMOVE queue active LEFT LEFT"), Value::bulk("a"));
 
     cluster.kill(0);
+    // As after a reboot, the wall clock tells how long the server was down.
+    std::fs::remove_file(cluster.data_dir(0).join("boot-clock")).expect("it has led");
     cluster.shift_wall_clock(301);
     cluster.restart(0);
     let mut client = cluster.client(0);

@@ -16,8 +16,10 @@ fn assert_quiet(cluster: &Cluster, positions: Range<usize>) {
 
 fn assert_no_warning(cluster: &Cluster, position: usize) {
     // The tests may run in a container with a memory limit.
-    let is_warning =
-        |line: &&str| line.contains("WARN") && !line.contains("set --max-memory") || line.contains("release");
+    let is_warning = |line: &&str| {
+        line.contains("WARN") && !line.contains("set --max-memory")
+            || ["release", "recover", "lost"].iter().any(|it| line.contains(it))
+    };
     assert_eq!(cluster.log(position).lines().find(is_warning), None);
 }
 
@@ -47,6 +49,35 @@ fn peers_start_quietly_one_after_the_other() {
         cluster.await_log(position, sign);
     }
     assert_quiet(&cluster, 0..3);
+}
+
+/// Starts an empty server that finds only one member with data, as a slow founder may.
+fn start_beside_a_minority() -> Cluster {
+    let (mut cluster, addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
+    cluster.set_members(&addresses);
+    addresses.into_iter().for_each(|address| _ = cluster.add(address));
+    (0..3).for_each(|position| cluster.restart(position));
+    (0..3).for_each(|position| cluster.await_latest_format(position));
+    (0..3).for_each(|position| cluster.kill(position));
+    cluster.wipe(2);
+    cluster.restart(0);
+    cluster.restart(2);
+    cluster
+}
+
+#[test]
+fn an_empty_server_first_says_only_whom_it_waits_for() {
+    let cluster = start_beside_a_minority();
+    cluster.await_log(2, &format!("waits to join the cluster at {}", cluster.address(0)));
+    assert!(!cluster.log(2).contains("recover"), "{}", cluster.log(2));
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_empty_server_advises_a_recovery_after_a_minute() {
+    let cluster = start_beside_a_minority();
+    std::thread::sleep(std::time::Duration::from_secs(60));
+    cluster.await_log(2, "run `leasekv-server member recover`");
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Tests of `--members`, with the command line of the manifest for Kubernetes, and of the chart's check before upgrades.
 
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 
@@ -125,7 +126,7 @@ fn without_a_majority_the_empty_pods_wait_until_the_survivor_is_recovered() {
     let lost = [(survivor + 1) % 3, (survivor + 2) % 3];
     lost.iter().for_each(|pod| pods.lose(*pod));
     lost.iter().for_each(|pod| pods.start(*pod));
-    lost.iter().for_each(|pod| pods.await_reason(*pod, "member recover"));
+    lost.iter().for_each(|pod| pods.await_reason(*pod, "waits to join the cluster at"));
     // They found nothing while the survivor is down, either.
     pods.stop(survivor, Signal::KILL);
     for pod in lost {
@@ -227,18 +228,23 @@ fn a_pod_serves_both_address_families_and_shows_each_address_as_its_client_knows
     }
 }
 
-/// Runs the check for an upgrade to `replicas` pods, of which the first `existing` have an address. `changes` are
-/// assignments to its variables. Returns its output.
-fn check_upgrade(pods: &Pods, existing: usize, replicas: usize, changes: &str, status: i32) -> String {
+/// The check for an upgrade to `replicas` pods, of which the first `existing` have an address. `changes` are
+/// assignments to its variables.
+fn upgrade_check(pods: &Pods, existing: usize, replicas: usize, changes: &str) -> Command {
     // This stands in for the cluster's DNS.
     let getent = r#"getent() { [ "$2" != absent ] && [ "$DNS" = up ]; }"#;
-    // A check that should pass has time for a slow machine.
-    let patience = if status == 0 { 60 } else { 0 };
-    let script =
-        format!("{getent}\nDNS=up STRATEGY=RollingUpdate TLS=off PATIENCE={patience} {changes}\n{UPGRADE_CHECK}");
+    let script = format!("{getent}\nDNS=up STRATEGY=RollingUpdate TLS=off STEADY=0 {changes}\n{UPGRADE_CHECK}");
     let address = |pod: usize| if pod < existing { pods.pods[pod].http.to_string() } else { "absent:7080".to_owned() };
     let mut command = child::command("bash");
-    let text = run_with_status(command.args(["-c", &script, "check"]).args((0..replicas).map(address)), status);
+    command.args(["-c", &script, "check"]).args((0..replicas).map(address));
+    command
+}
+
+/// Runs an [`upgrade_check`], and returns its output.
+fn check_upgrade(pods: &Pods, existing: usize, replicas: usize, changes: &str, status: i32) -> String {
+    // A check that should pass has time for a slow machine.
+    let changes = format!("PATIENCE={} {changes}", if status == 0 { 60 } else { 0 });
+    let text = run_with_status(&mut upgrade_check(pods, existing, replicas, &changes), status);
     assert_eq!(text.contains("upgradeCheck.enabled=false"), status != 0, "{text}");
     text
 }
@@ -264,6 +270,22 @@ fn an_upgrade_needs_ready_members_and_a_pod_for_each_voter() {
     pods.start(2);
     pods.assert_works();
     check_upgrade(&pods, 3, 3, "", 0);
+}
+
+/// A pod that an earlier upgrade has deleted is ready until its `preStop` ends.
+#[test]
+fn an_upgrade_is_refused_if_a_member_stops_soon_after_all_were_ready() {
+    let mut pods = Pods::with_data(Plain, 3);
+    check_upgrade(&pods, 3, 3, "", 0);
+    let mut command = upgrade_check(&pods, 3, 3, "PATIENCE=0 STEADY=120");
+    let mut check = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("bash");
+    let mut lines = BufReader::new(check.stdout.take().expect("a pipe")).lines();
+    let first = lines.next().and_then(Result::ok);
+    pods.stop(2, Signal::TERM);
+    let output = check.wait_with_output().expect("it ends");
+    assert_eq!(first.as_deref(), Some("All members are ready. They must stay so for 120 s."));
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("an earlier upgrade is still replacing pods"));
 }
 
 #[test]

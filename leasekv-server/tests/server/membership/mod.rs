@@ -1,6 +1,8 @@
 //! Tests of who belongs to a cluster: starts, changes of members, recoveries and split brains.
 
 mod address_changes;
+#[cfg(target_os = "linux")]
+mod downtime;
 mod first_start;
 mod identities;
 mod joining;

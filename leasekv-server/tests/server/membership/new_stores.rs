@@ -8,8 +8,8 @@ use rustix::process::Signal;
 
 use crate::addresses::free_addresses;
 use crate::child;
-use crate::client::Value;
-use crate::cluster::{Cluster, STANDALONE, await_reply};
+use crate::client::{Client, Value};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
 use crate::operator::run_with_status;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasekv-server");
@@ -37,6 +37,29 @@ fn a_single_server_creates_no_store_below_a_missing_directory() {
     for kind in &KINDS[..2] {
         let said = refusal(directory.path(), &format!("--data {volume}/kv {kind}"));
         assert!(said.contains("mount its volume") && said.contains(&format!("`mkdir -p {volume}`")), "{said}");
+        assert_eq!(entries(directory.path()), 0);
+    }
+}
+
+#[test]
+fn a_single_server_creates_no_directory_for_a_relative_path_in_a_config_file() {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join("config"), "data = data").expect("a file");
+    let full = directory.path().canonicalize().expect("it exists").join("data");
+    for kind in &KINDS[..2] {
+        let said = refusal(directory.path(), &format!("--config config {kind}"));
+        assert!(said.contains("relative path") && said.contains(&format!("`mkdir -p {}`", full.display())), "{said}");
+        assert_eq!(entries(directory.path()), 1);
+    }
+}
+
+/// The shell has dropped the empty variable in `--data $EMPTY`.
+#[test]
+fn no_store_is_named_after_the_next_option() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for next in ["--hold-version", "--max-memory=1gb", "--mistyped"] {
+        let said = refusal(directory.path(), &format!("--data {next}"));
+        assert!(said.contains("Check for an empty variable"), "{said}");
         assert_eq!(entries(directory.path()), 0);
     }
 }
@@ -133,6 +156,56 @@ fn a_single_server_asks_for_the_standalone_password_at_both_ports() {
     fs::write(&file, "new").expect("a file");
     cluster.set_options(&["--password-file", &file]);
     cluster.assert_cannot_join(&[], "restart it with --password-file");
+}
+
+#[test]
+fn a_standalone_password_in_a_variable_needs_its_port_unless_there_is_another_password() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = child::command("timeout");
+    command.args(["30", PROGRAM, "--listen", "127.0.0.1:0", "--data", "d"]).current_dir(&directory);
+    let said = run_with_status(command.env("LEASEKV_STANDALONE_PASSWORD", "secret"), 2);
+    assert!(said.contains("without --listen-standalone") && !said.contains("secret"), "{said}");
+
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.kill(0);
+    cluster.set_shell_prelude("export LEASEKV_STANDALONE_PASSWORD=a LEASEKV_PASSWORD=b;");
+    cluster.restart(0);
+    cluster.await_log(0, "LEASEKV_STANDALONE_PASSWORD has no effect");
+}
+
+#[test]
+fn a_comment_in_a_password_file_lets_nobody_in() {
+    const COMMENT: &str = "# Ansible managed";
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let files = [("first", "members"), ("second", COMMENT), ("standalone", &format!("{COMMENT}\nsecret\n"))];
+    files.iter().for_each(|(name, text)| fs::write(path(name), text).expect("a file"));
+    let (mut cluster, address) = (Cluster::launch(0, &[], None), free_addresses(1)[0]);
+    cluster.add(free_addresses(1)[0]);
+    cluster.set_options(&["--password-file", &path("first"), "--second-password-file", &path("second")]);
+    cluster.restart_with(0, &[STANDALONE, &address.to_string(), "--standalone-password-file", &path("standalone")]);
+    cluster.await_log(0, "second: line 1 is no password");
+    cluster.await_log(0, "standalone: line 1 is no password");
+    for (address, password) in [(cluster.address(0), "members"), (address, "secret")] {
+        let mut client = wait_until("it listens", || Client::connect_with(address, None).ok());
+        client.submit(&["AUTH", COMMENT]).assert_starts_with("WRONGPASS");
+        assert_eq!(client.submit(&["AUTH", password]), Value::ok());
+    }
+}
+
+#[test]
+fn a_start_closes_the_servers_own_files_to_other_users() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.terminate(0);
+    let data = cluster.data_dir(0);
+    let script = "mkdir history-1 original-2 && touch history-1/log-1 original-2/header notes log-notes ../outside &&
+        ln -s ../outside history-3 && chmod -R o+rX . ../outside";
+    run_with_status(child::command("sh").args(["-c", script]).current_dir(&data), 0);
+    cluster.restart(0);
+    let mut find = child::command("sh");
+    find.args(["-c", "find . ../outside ! -type l -perm -o+r | LC_ALL=C sort"]).current_dir(&data);
+    assert_eq!(run_with_status(&mut find, 0), ".\n../outside\n./log-notes\n./notes\n");
+    assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));
 }
 
 /// Checks that nothing at or below `path` gives a permission to other users, or lacks one for the group.

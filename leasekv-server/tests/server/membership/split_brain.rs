@@ -92,16 +92,26 @@ enum Names {
     Late,
 }
 
-/// Which of them goes on serving, by its turn in the order of the starts. With `None`, any one may, or none.
-const SINGLES: [(Restart, Names, Option<usize>); 6] = {
-    use {Names::*, Restart::*};
+/// Which of them goes on serving. At their starts, only one has keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Survivor {
+    WithKeys,
+    /// The one with keys if it starts last, and otherwise none.
+    LastWithKeys,
+    First,
+    /// Any one may, or none.
+    Any,
+}
+
+const SINGLES: [(Restart, Names, Survivor); 6] = {
+    use {Names::*, Restart::*, Survivor::*};
     [
-        (Rolling, AtOnce, Some(2)),
-        (InTurn, AtOnce, Some(0)),
-        (Together, AtOnce, None),
-        (Rolling, Late, None),
-        (InTurn, Late, Some(0)),
-        (Together, Late, None),
+        (Rolling, AtOnce, LastWithKeys),
+        (InTurn, AtOnce, WithKeys),
+        (Together, AtOnce, Any),
+        (Rolling, Late, Any),
+        (InTurn, Late, First),
+        (Together, Late, Any),
     ]
 };
 
@@ -309,6 +319,12 @@ fn each_way_to_build_a_cluster_meets_each_mishap() {
 fn play_singles(restart: Restart, names: Names, order: [usize; 3]) {
     println!("{restart:?} {names:?} {order:?}");
     let survivor = SINGLES.iter().find(|row| (row.0, row.1) == (restart, names)).expect("a row").2;
+    let expected = match survivor {
+        Survivor::WithKeys => Some(vec![0]),
+        Survivor::LastWithKeys => Some(if order[2] == 0 { vec![0] } else { vec![] }),
+        Survivor::First => Some(vec![order[0]]),
+        Survivor::Any => None,
+    };
     let (mut cluster, stalls) = (Cluster::three_singles(), crate::stalls::Stalls::build());
     let list = [0, 1, 2].map(|position| format!("kv{position}.test:{}", cluster.address(position).port()));
     cluster.set_members(&[]);
@@ -324,8 +340,9 @@ fn play_singles(restart: Restart, names: Names, order: [usize; 3]) {
             cluster.kill(position);
         }
         cluster.spawn(position, &["--insecure", "--advertise", &list[position], "--members", &list.join(",")]);
-        let is_survivor = survivor.is_some_and(|turn| order[turn] == position);
-        if restart != Restart::Together && names == Names::AtOnce && !is_survivor {
+        let is_survivor = expected.as_ref().is_some_and(|it| it.contains(&position));
+        let is_alone = restart == Restart::InTurn && position == order[0];
+        if restart != Restart::Together && names == Names::AtOnce && !is_survivor && !is_alone {
             wait_until("it stops serving", || cluster.has_stopped(position).then_some(()));
         } else if restart != Restart::Together {
             assert!(!cluster.has_stopped(position));
@@ -341,9 +358,9 @@ fn play_singles(restart: Restart, names: Names, order: [usize; 3]) {
     }
     let serving = || Vec::from_iter((0..3).filter(|position| !cluster.has_stopped(*position)));
     wait_until("at most one serves", || (serving().len() <= 1).then_some(()));
-    if let Some(turn) = survivor {
-        cluster.await_uptime(order[turn], 3);
-        assert_eq!(serving(), [order[turn]]);
+    if let Some(expected) = expected {
+        cluster.await_uptime(order[0], 3);
+        assert_eq!(serving(), expected);
     }
 }
 
@@ -401,6 +418,21 @@ fn empty_strays_that_have_started_earlier_do_not_stop_the_server_in_use() {
     assert!(cluster.grants_lock(2));
     assert_eq!(cluster.client(2).submit(&["DEL", LOCK[1]]), Value::Integer(1));
     cluster.await_stop(0);
+}
+
+#[test]
+fn an_empty_server_that_restarts_first_gives_way_to_the_one_with_the_lock() {
+    let mut cluster = Cluster::three_singles();
+    cluster.kill(2);
+    assert!(cluster.grants_lock(0));
+    cluster.list_running();
+    (0..2).for_each(|position| cluster.kill(position));
+    cluster.restart(1);
+    assert!(!cluster.has_stopped(1));
+    cluster.restart(0);
+    assert_eq!(cluster.client(0).submit(&["GET", "lock"]), Value::bulk("held"));
+    assert!(cluster.has_stopped(1), "it has stopped before the other has answered");
+    assert!(!cluster.log(0).contains("this server has stopped serving"));
 }
 
 #[test]
@@ -493,10 +525,12 @@ fn single_servers_with_one_list_stop_serving_and_the_data_of_one_can_be_kept() {
         assert_eq!(cluster.client(position).submit(&["WAIT", "1", "0"]), Value::Integer(0));
     }
     await_readiness(&probes, 503, "To keep this data");
-    // The last one finds only servers that have stopped serving.
-    cluster.kill(2);
-    cluster.restart(2);
-    assert!(cluster.grants_lock(2));
+    // The last two find only servers that have stopped serving. That is enough only for the one with the keys.
+    for (position, serves) in [(2, false), (0, true)] {
+        cluster.kill(position);
+        cluster.restart(position);
+        assert_eq!(cluster.grants_lock(position), serves);
+    }
     (0..3).for_each(|position| cluster.kill(position));
     (1..3).for_each(|position| cluster.wipe(position));
     (0..3).for_each(|position| cluster.restart(position));

@@ -40,7 +40,7 @@ fn start(program: &str) -> Cluster {
     let (directory, address) = (cluster.data_dir(0), cluster.address(0));
     let ending = if cfg!(target_os = "linux") { "end-with-parent = yes" } else { "" };
     let config = format!("{SAFEGUARDS}\ndata = data\nlisten = {address}\n{ending}");
-    fs::create_dir(&directory).expect("a directory");
+    fs::create_dir_all(directory.join("data")).expect("a directory");
     fs::write(directory.join("server.conf"), config).expect("a file");
     cluster.set_shell_prelude(&format!(
         "cd '{}'; export {PROGRAM_VARIABLE}={program}; \

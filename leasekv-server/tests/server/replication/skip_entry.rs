@@ -43,7 +43,7 @@ fn last_index(cluster: &Cluster) -> u64 {
 fn log_files(directory: &Path) -> Vec<Vec<u8>> {
     let mut paths: Vec<_> =
         fs::read_dir(directory).expect("a directory").map(|it| it.expect("a file").path()).collect();
-    paths.retain(|it| it.is_file() && !it.ends_with("skipped") && !it.ends_with("lock"));
+    paths.retain(|it| it.is_file() && !["skipped", "lock", "boot-clock"].iter().any(|name| it.ends_with(name)));
     paths.sort();
     paths.iter().map(|it| fs::read(it).expect("a file")).collect()
 }

@@ -23,6 +23,8 @@ spec:
     rollingUpdate:
       # Without this field, a pod that is deleted during an update may return with the former template.
       partition: 0
+      # The feature gate MaxUnavailableStatefulSet adds this default. Helm removes only its own fields, and OnDelete allows none.
+      maxUnavailable: 1
     {{- end }}
   selector:
     matchLabels:
@@ -120,7 +122,7 @@ spec:
               port: http
             periodSeconds: 2
             failureThreshold: 900
-          # Nor during a long command, which --max-request-time limits.
+          # This passes during a long command, and fails once the server has hung for a minute or more.
           livenessProbe:
             httpGet:
               path: /live

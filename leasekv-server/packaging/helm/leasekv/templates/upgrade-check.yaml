@@ -9,7 +9,7 @@ metadata:
   labels:
     {{- include "leasekv.upgradeCheckLabels" . | nindent 4 }}
   annotations:
-    # A rollback is not checked, because it usually repairs a failed upgrade.
+    # A rollback is not checked, because Helm also uses it to undo a failed upgrade by itself.
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
