@@ -21,11 +21,12 @@ use crate::server::config::options::GivenOptions;
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{Purpose, Settings};
 use crate::server::config::users::UsersFile;
-use crate::server::event_loop;
+use crate::server::event_loop::{self, ConfigFile};
 use crate::server::outbound::remote;
 use crate::server::process::{logging, service};
 use crate::server::storage::replay::marker;
 use crate::tools::import::{self, Destination};
+use crate::tools::status::Candidate;
 use crate::tools::{dump, history, members, status};
 use leasekv::text::printable;
 
@@ -41,7 +42,7 @@ pub fn main(on_start: fn()) -> ExitCode {
         let _ = tempfile::env::override_temp_dir(Path::new("/tmp"));
     }
     let done = match (command, write_manuals) {
-        (Some(Command::Status { client, json }), _) => status(client, json),
+        (Some(Command::Status { client, may_stop, json }), _) => status(client, may_stop, json),
         (Some(Command::Member { options, command }), _) => member(options, &command),
         (Some(Command::Import { source, client, options }), _) => import(&source, client, &options),
         (Some(Command::Cluster(options)), _) => Ok(launcher::main(options)),
@@ -59,7 +60,9 @@ pub fn main(on_start: fn()) -> ExitCode {
 /// Runs a server.
 fn serve(config: &[String], mut given: GivenOptions, on_start: fn()) -> ExitCode {
     let fail = |fatal: Fatal| complain(&fatal.to_string(), service::exit_status(&fatal));
-    let read = read_config_file(config, &mut given).and_then(|()| {
+    let mut file = None;
+    let read = read_config_file(config, &mut given).and_then(|bytes| {
+        file = bytes.and_then(|bytes| ConfigFile::new(Path::new(&config[0]), &bytes, &given));
         let (warnings, safeguards) = (given.warnings(), Safeguards::take(&mut given)?);
         let users = UsersFile::take(&mut given)?;
         Ok((Settings::from_options(given, |name| std::env::var_os(name), Purpose::Serve)?, safeguards, users, warnings))
@@ -73,7 +76,7 @@ fn serve(config: &[String], mut given: GivenOptions, on_start: fn()) -> ExitCode
     for warning in warnings {
         log::warn!("{warning}");
     }
-    event_loop::run_server(settings, safeguards, users).map_or_else(fail, |()| ExitCode::SUCCESS)
+    event_loop::run_with_config_file(settings, safeguards, users, file).map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
 /// Lets SIGINT and SIGTERM end a tool that is the first process of a container. Linux gives that no default actions.
@@ -183,10 +186,10 @@ fn warn_of_failed_replay(settings: &Settings) {
 }
 
 /// Adds the options from the file that `--config` names, if any. The Docker image passes that option, and its users may
-/// name the same file again.
-fn read_config_file(config: &[String], given: &mut GivenOptions) -> Result<(), Fatal> {
+/// name the same file again. Returns the file's contents.
+fn read_config_file(config: &[String], given: &mut GivenOptions) -> Result<Option<Vec<u8>>, Fatal> {
     let Some(file) = config.first() else {
-        return Ok(());
+        return Ok(None);
     };
     if config.iter().any(|other| other != file) {
         let problem = "--config is given twice. The Docker image passes --config /etc/leasekv/server.conf, so mount your file there";
@@ -194,14 +197,20 @@ fn read_config_file(config: &[String], given: &mut GivenOptions) -> Result<(), F
     }
     let text =
         std::fs::read(file).map_err(|error| Fatal::of_option(format!("--config {}", printable(file)), &error))?;
-    Ok(given.parse_file(file, &text)?)
+    given.parse_file(file, &text)?;
+    Ok(Some(text))
 }
 
 /// Runs `leasekv-server status`.
-fn status(client: Client, is_json: bool) -> Result<ExitCode, String> {
+fn status(client: Client, may_stop: Option<Option<Candidate>>, is_json: bool) -> Result<ExitCode, String> {
     let settings = start_tool(&client.config, client.given, client.user.as_deref(), Purpose::Client)?;
     let timeout = client.timeout.unwrap_or(Duration::from_secs(5));
-    let report = status::ask(at_or_all(&client.at, &settings), &settings, timeout)?;
+    let implied = || Candidate::implied(&client.at.concat(), !client.config.is_empty(), &settings);
+    let at = at_or_all(&client.at, &settings);
+    let report = match may_stop {
+        Some(named) => status::ask_to_stop(at, &named.map_or_else(implied, Ok)?, &settings, timeout)?,
+        None => status::ask(at, &settings, timeout)?,
+    };
     print(&if is_json { report.json() } else { report.table() });
     Ok(ExitCode::from(report.exit_status()))
 }

@@ -64,6 +64,11 @@ impl<C: Command> Consensus<C> {
         snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
     }
 
+    /// The current snapshot, whether or not it is on the disk.
+    pub fn snapshot(&self) -> Option<&super::snapshot::Snapshot> {
+        self.core.snapshot.as_ref()
+    }
+
     /// The last entry that the leader's snapshot covers, while this replica is receiving one.
     pub fn incoming_snapshot(&self) -> Option<LogId> {
         self.core.incoming.as_ref().map(|it| it.last())

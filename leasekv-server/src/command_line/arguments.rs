@@ -16,6 +16,7 @@ use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::server::config::options::{GivenOptions, SERVER_OPTIONS};
 use crate::server::config::values::{ADDRESSES, read_address, read_addresses, read_id, read_indices, read_seconds};
 use crate::tools::import;
+use crate::tools::status::Candidate;
 use leasekv::consensus::Index;
 use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 
@@ -101,6 +102,10 @@ pub(crate) enum Command {
     Status {
         #[command(flatten)]
         client: Client,
+        /// Exit with 0 as soon as this member may be stopped, and with 1 if it must not [default: the server at --listen, or
+        /// the one in --at]
+        #[arg(long, value_name = "ID|HOST:PORT")]
+        may_stop: Option<Option<Candidate>>,
         /// Print the report as JSON
         #[arg(long, overrides_with = "json")]
         json: bool,

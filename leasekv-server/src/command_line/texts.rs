@@ -53,10 +53,11 @@ pub(super) const STATUS_NOTES: &str = "\
 Examples:
   leasekv-server status --config /etc/leasekv/server.conf
   leasekv-server status --at 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 --json
+  leasekv-server status --config /etc/leasekv/server.conf --may-stop --timeout 60 && systemctl restart leasekv
 
 Exit status:
-  0 healthy
-  1 serving with a problem
+  0 healthy; with --may-stop, the member may be stopped
+  1 serving with a problem; with --may-stop, it must not be stopped
   2 an option, a file or the password cannot be used
   3 not serving";
 

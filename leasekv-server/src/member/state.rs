@@ -156,6 +156,17 @@ impl Member {
         self.core.keyspace_mut().set_limits(limits);
     }
 
+    /// Changes only the limit for the keys. `is_default` says that the server has chosen it.
+    pub(crate) fn set_max_memory(&mut self, max_memory: Option<usize>, is_default: bool) {
+        self.set_limits(RequestLimits { max_memory, ..self.keyspace().limits().clone() });
+        self.set_process_memory(self.keyspace().process_limits().process.clone(), is_default);
+    }
+
+    /// Changes [`Options::max_reply_bytes`].
+    pub(crate) fn set_max_reply_bytes(&mut self, bytes: usize) {
+        (self.core.options.max_reply_bytes, self.clients.max_reply_bytes) = (bytes, bytes);
+    }
+
     /// See [`Keyspace::set_process_memory`].
     pub(crate) fn set_process_memory(&mut self, process: Option<Arc<dyn ProcessMemory>>, has_default_max_memory: bool) {
         self.core.keyspace_mut().set_process_memory(process, has_default_max_memory);

@@ -57,8 +57,8 @@ ops! {
 
     // `session::commands::answering::answer` runs these. They concern the connection or the server.
     server_ops {
-        Acl, AclCat, AclDryrun, AclUsers, AclWhoami, Asking, Auth, Client, ClientCaching, ClientGetname, ClientGetredir,
-        ClientId, ClientInfo, ClientKill, ClientList, ClientNoevict, ClientNotouch, ClientReply, ClientSetinfo,
+        Acl, AclCat, AclDryrun, AclUsers, AclWhoami, Asking, Auth, Bgrewriteaof, Client, ClientCaching, ClientGetname,
+        ClientGetredir, ClientId, ClientInfo, ClientKill, ClientList, ClientNoevict, ClientNotouch, ClientReply, ClientSetinfo,
         ClientSetname, ClientTracking, ClientTrackinginfo, Cluster, ClusterInfo, ClusterKeyslot, ClusterMyid,
         ClusterNodes, ClusterShards, ClusterSlots, CommandCount, CommandDocs, CommandGetkeys, CommandInfo, CommandList,
         Config, ConfigGet, ConfigResetstat, ConfigSet, Discard, Echo, Hello, Info, LeasekvDump, LeasekvMember, Monitor,

@@ -21,6 +21,7 @@ use crate::server::config::settings::Settings;
 use crate::server::event_loop::{Ending, Phase, Ports, SIGNALS, Server};
 use crate::server::process::clock::Clock;
 use crate::server::process::keep_alive::{LONG_TURN, lock};
+use crate::server::process::max_memory::MaxMemory;
 use crate::server::process::node::Node;
 use crate::server::process::system::Pause;
 use crate::server::session::Shared;
@@ -217,6 +218,7 @@ impl Cluster {
         let (node, _, settings, ports) = *starting;
         let (server, _) = enter(machine.host, || {
             Server::new(
+                MaxMemory::new(&settings, true),
                 settings,
                 ports,
                 process.signals.clone(),

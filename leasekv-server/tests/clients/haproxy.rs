@@ -23,12 +23,16 @@ pub(crate) fn need() -> Need {
     Need::probe("haproxy", program().arg("-v"))
 }
 
-pub(crate) fn trials() -> [Trial; 3] {
+pub(crate) fn trials() -> [Trial; 7] {
     let need = need();
     [
-        need.trial("haproxy/killed_leader", || only_the_leaders_clients_are_closed(false)),
-        slow(need.trial("haproxy/frozen_leader", || only_the_leaders_clients_are_closed(true))),
-        need.trial("haproxy/abandoned_writes", a_frozen_member_runs_no_abandoned_write),
+        need.trial("haproxy/killed_leader", || only_the_leaders_clients_are_closed(Check::Live, false)),
+        need.trial("haproxy/frozen_leader", || only_the_leaders_clients_are_closed(Check::Live, true)),
+        need.trial("haproxy/ping/killed_leader", || only_the_leaders_clients_are_closed(Check::Ping, false)),
+        slow(need.trial("haproxy/ping/frozen_leader", || only_the_leaders_clients_are_closed(Check::Ping, true))),
+        need.trial("haproxy/abandoned_writes", || a_frozen_member_runs_no_abandoned_write(Check::Live)),
+        need.trial("haproxy/ping/abandoned_writes", || a_frozen_member_runs_no_abandoned_write(Check::Ping)),
+        need.trial("haproxy/long_script", a_long_script_disconnects_nobody),
     ]
 }
 
@@ -36,6 +40,13 @@ fn program() -> Command {
     // Only root has this directory in its PATH.
     let debian = "/usr/sbin/haproxy";
     child::command(if Path::new(debian).exists() { debian } else { "haproxy" })
+}
+
+/// The page's two health checks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Live,
+    Ping,
 }
 
 /// A running HAProxy. Dropping this value ends it.
@@ -48,9 +59,19 @@ pub(crate) struct Haproxy {
 impl Haproxy {
     /// Starts HAProxy in front of the members. Only the addresses differ from the page's configuration.
     pub(crate) fn start(members: &Members) -> Haproxy {
-        let block = PAGE.split("```haproxy\n").nth(1).and_then(|rest| rest.split("```").next());
+        Haproxy::start_with(Check::Live, members)
+    }
+
+    fn start_with(check: Check, members: &Members) -> Haproxy {
+        let blocks = Vec::from_iter(PAGE.split("```haproxy\n").skip(1).filter_map(|rest| rest.split("```").next()));
         let address = free_addresses(1)[0];
-        let mut config = block.expect("a configuration").replace("127.0.0.1:6379", &address.to_string());
+        let mut config = blocks[0].replace("127.0.0.1:6379", &address.to_string());
+        if check == Check::Ping {
+            let checks = blocks[0].split("\n\n").find(|lines| lines.contains("tcp-check")).expect("a paragraph");
+            config = config.replace(checks, blocks[1]);
+        }
+        // The members share a host, and their HTTP ports are consecutive.
+        config = config.replace("port 7080", &format!("port srv_id,add({})", members.http[0].port() - 1));
         for (member, number) in members.standalone.iter().zip(1..) {
             config = config.replace(&format!("10.0.0.{number}:6379"), &member.to_string());
         }
@@ -107,9 +128,19 @@ fn process_id(client: &mut Client) -> Option<String> {
     info.lines().find_map(|line| line.strip_prefix("process_id:")).map(str::to_owned)
 }
 
-fn a_frozen_member_runs_no_abandoned_write() {
-    let members = Members::start();
+fn a_long_script_disconnects_nobody() {
+    let members = Members::start_with(&["--max-request-time", "7"]);
     let (haproxy, cluster) = (Haproxy::start(&members), &members.cluster);
+    let mut clients = [0, 1, 2].map(|position| haproxy.connect_to(cluster, position));
+    let reply = haproxy.connect_to(cluster, cluster.leader()).submit(&["EVAL", "while true do end", "0"]);
+    assert!(reply.text().contains("--max-request-time"), "{reply:?}");
+    clients.iter_mut().for_each(|client| assert_eq!(client.submit(&["SET", "key", "1"]), Value::ok()));
+    assert_eq!([0, 1, 2].map(|position| haproxy.times_down(position)), [0; 3]);
+}
+
+fn a_frozen_member_runs_no_abandoned_write(check: Check) {
+    let members = Members::start();
+    let (haproxy, cluster) = (Haproxy::start_with(check, &members), &members.cluster);
     let leader = cluster.leader();
     let frozen = (leader + 1) % 3;
     let [mut idle, old, mut elsewhere] = [frozen, frozen, leader].map(|at| haproxy.connect_to(cluster, at));
@@ -127,9 +158,9 @@ fn a_frozen_member_runs_no_abandoned_write() {
     assert_eq!(elsewhere.submit(&["GET", "key"]), Value::bulk("new"));
 }
 
-fn only_the_leaders_clients_are_closed(is_frozen: bool) {
+fn only_the_leaders_clients_are_closed(check: Check, is_frozen: bool) {
     let mut members = Members::start();
-    let haproxy = Haproxy::start(&members);
+    let haproxy = Haproxy::start_with(check, &members);
     let leader = members.cluster.leader();
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     let mut doomed = haproxy.connect_to(&members.cluster, leader);

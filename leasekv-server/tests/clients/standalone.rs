@@ -7,10 +7,11 @@ use crate::child;
 use crate::client::Client;
 use crate::cluster::{Cluster, wait_until};
 
-/// Three members, and the address of each one's standalone port.
+/// Three members, and the addresses of their standalone and HTTP ports.
 pub(crate) struct Members {
     pub(crate) cluster: Cluster,
     pub(crate) standalone: Vec<SocketAddr>,
+    pub(crate) http: Vec<SocketAddr>,
 }
 
 impl Members {
@@ -21,10 +22,19 @@ impl Members {
 
     /// Like [`start`](Self::start), with shell commands that run before each member starts.
     pub(crate) fn start_after(prelude: &str) -> Members {
-        let (mut cluster, addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
+        Members::launch(prelude, &[])
+    }
+
+    /// Like [`start`](Self::start), with further options.
+    pub(crate) fn start_with(options: &[&str]) -> Members {
+        Members::launch("", options)
+    }
+
+    fn launch(prelude: &str, options: &[&str]) -> Members {
+        let (mut cluster, addresses) = (Cluster::launch(0, options, None), free_addresses(3));
         cluster.set_shell_prelude(prelude);
         cluster.set_members(&addresses);
-        let mut members = Members { cluster, standalone: free_addresses(3) };
+        let mut members = Members { cluster, standalone: free_addresses(3), http: free_addresses(3) };
         for address in addresses {
             let position = members.cluster.add(address);
             members.spawn(position);
@@ -56,7 +66,8 @@ impl Members {
     }
 
     fn spawn(&mut self, position: usize) {
-        self.cluster.spawn(position, &["--listen-standalone", &self.standalone[position].to_string()]);
+        let [standalone, http] = [&self.standalone, &self.http].map(|addresses| addresses[position].to_string());
+        self.cluster.spawn(position, &["--listen-standalone", &standalone, "--http", &http]);
     }
 
     fn await_service(&self, position: usize) {

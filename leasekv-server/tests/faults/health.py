@@ -195,7 +195,7 @@ def play_long_rounds(
     rounds = {"update": partial(play.play_update, update)} if update else {}
     rounds |= {name: partial(play.play_degradation, name) for name in degradations}
     try:
-        start_haproxy(cluster)
+        start_haproxy(cluster, checks_with_ping=update is not None)
         for name, play_round in rounds.items():
             say(f"-- {name}")
             try:

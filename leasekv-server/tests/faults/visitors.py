@@ -21,12 +21,15 @@ MANUAL = Path(__file__).resolve().parents[3] / "docs/server/production.md"
 INTERVAL, PATIENCE, MAX_AGE = 0.1, 5, 5
 
 
-def start_haproxy(cluster: Cluster) -> None:
-    """It ends with the cluster."""
+def start_haproxy(cluster: Cluster, *, checks_with_ping: bool) -> None:
+    """It ends with the cluster. The manual's checks with `PING` are for members of the earlier release."""
     if not shutil.which("haproxy"):
         raise CannotRun("install haproxy")
-    config = MANUAL.read_text().split("```haproxy\n")[1].split("    server ")[0].replace("127.0.0.1", CLIENTS)
-    tls = f"check-ssl ca-file {cluster.directory}/ca.pem" if cluster.tls else ""
+    usual, ping = (rest.split("```")[0] for rest in MANUAL.read_text().split("```haproxy\n")[1:])
+    config = usual.split("    server ")[0].replace("127.0.0.1", CLIENTS)
+    if checks_with_ping:
+        config = config.split("    option tcp-check")[0] + ping
+    tls = f"check-ssl ca-file {cluster.directory}/ca.pem" if cluster.tls and checks_with_ping else ""
     config += "".join(
         f"    server {server.id} {server.host.ip}:{STANDALONE_PORT} {tls}\n" for server in cluster.servers
     )

@@ -169,7 +169,8 @@ def start_cluster(stack: ExitStack, program: str, directory: Path, network: str)
     members = []
     for ip in ips:
         options = ["--members", ",".join(f"{it}:{PORT}" for it in ips), "--listen", f"{ip}:{PORT}"]
-        members.append(Member(stack, program, directory, ip, [*options, "--listen-standalone", f"{ip}:6379"]))
+        options += ["--listen-standalone", f"{ip}:6379", "--http", f"{ip}:7080"]
+        members.append(Member(stack, program, directory, ip, options))
     for member in members:
         member.wait_until_it_serves()
     return members

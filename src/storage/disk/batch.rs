@@ -21,6 +21,8 @@ pub struct Batch {
     pub(super) first_entry: Option<u64>,
     /// The index of the log's last entry after this batch, if the batch changes the log.
     pub(super) last_index: Option<u64>,
+    /// See [`Batch::begin_segment`].
+    pub(super) begins_segment: bool,
 }
 
 impl Batch {
@@ -32,6 +34,12 @@ impl Batch {
 
     pub fn new() -> Batch {
         Batch { items: Vec::with_capacity(INITIAL_CAPACITY), ..Batch::default() }
+    }
+
+    /// Makes this batch the first in a new segment of the log. The last segment is never removed, so only this lets the
+    /// next snapshot remove all earlier entries from the disk.
+    pub fn begin_segment(&mut self) {
+        self.begins_segment = true;
     }
 
     pub fn set_hard_state(&mut self, state: HardState) {

@@ -69,6 +69,8 @@ pub struct Directory<F: Files> {
     /// the log was shorter.
     last_index: u64,
     next_frame: u64,
+    /// The number of the last segment that was begun by [`Batch::begin_segment`], or 0.
+    requested_segment: u64,
     bounds: Bounds,
     /// The indices of all stored snapshots, in ascending order.
     snapshots: Vec<u64>,
@@ -139,6 +141,7 @@ impl<F: Files> Directory<F> {
             metadata: log.metadata,
             last_index: log.last_index,
             next_frame: log.next_frame,
+            requested_segment: 0,
             bounds,
             snapshots: listing.snapshots,
             unfinished: None,
@@ -150,7 +153,7 @@ impl<F: Files> Directory<F> {
     }
 
     /// Makes the batches durable with one sync. The write is atomic, even if it fails: recovery finds either all of the
-    /// batches or none.
+    /// batches or none. Only the first of them can [begin a segment](Batch::begin_segment).
     ///
     /// # Errors
     ///
@@ -160,8 +163,13 @@ impl<F: Files> Directory<F> {
     ///
     /// If a batch would leave a gap in the log indices, or if the batches do not fit into one frame (on-disk record).
     pub fn write<'b>(&mut self, batches: impl IntoIterator<Item = &'b Batch>) -> Result<(), Failure> {
-        if self.segment().bytes >= self.access.settings.segment_bytes {
+        let mut batches = batches.into_iter().peekable();
+        let is_requested = batches.peek().is_some_and(|batch| batch.begins_segment);
+        if self.segment().bytes >= self.access.settings.segment_bytes || is_requested && self.segment().bytes > 0 {
             self.begin_segment()?;
+        }
+        if is_requested {
+            self.requested_segment = self.segment().number;
         }
         frame::begin(&mut self.buffer);
         let segment = *self.segment();
@@ -341,6 +349,14 @@ impl<F: Files> Directory<F> {
     /// The index of the last entry that the newest snapshot covers, or 0 without a snapshot.
     pub fn snapshot_index(&self) -> u64 {
         self.bounds.snapshot_index
+    }
+
+    /// See [`Writer::old_segments`](super::Writer::old_segments).
+    pub(super) fn old_segments(&self) -> Option<u64> {
+        // Each segment records the last index before it.
+        let successors = self.segments.iter().skip(1).take_while(|it| it.number <= self.requested_segment);
+        let through = successors.map(|it| it.last_index).max()?;
+        Some(if through > self.bounds.snapshot_index { through } else { 0 })
     }
 
     fn segment(&self) -> &Segment {

@@ -80,6 +80,8 @@ struct State {
     last_number: u64,
     should_stop: bool,
     progress: Progress,
+    /// See [`Writer::old_segments`].
+    old_segments: Option<u64>,
 }
 
 /// A job for the writing thread. Jobs run in the order of submission.
@@ -229,6 +231,12 @@ impl Writer {
         self.shared.state().progress.clone()
     }
 
+    /// `None` once the segments before the last durable batch with [`Batch::begin_segment`] are removed. Until then, the
+    /// index that a snapshot must cover for that, or 0 if the stored snapshot is enough.
+    pub fn old_segments(&self) -> Option<u64> {
+        self.shared.state().old_segments
+    }
+
     /// Waits until all submitted jobs are durable or a write fails, and stops the thread. An unfinished snapshot for
     /// log compaction is discarded.
     pub fn close(mut self) -> Progress {
@@ -290,7 +298,8 @@ struct Turn {
 
 impl Turn {
     fn has_room_for(&self, job: &Job) -> bool {
-        self.batches.is_empty() || matches!(job, Job::Write(_)) && self.bytes + job.bytes() <= MAX_GROUP_COMMIT_BYTES
+        let may_follow = matches!(job, Job::Write(batch) if !batch.begins_segment);
+        self.batches.is_empty() || may_follow && self.bytes + job.bytes() <= MAX_GROUP_COMMIT_BYTES
     }
 }
 
@@ -345,6 +354,7 @@ impl<W: Fn()> Worker<W> {
                 Ok(was_any) => is_tidy = !was_any,
                 Err(failure) => return self.fail(failure),
             }
+            self.shared.state().old_segments = directory.old_segments();
         }
     }
 
@@ -389,6 +399,9 @@ impl<W: Fn()> Worker<W> {
         }
         if !turn.batches.is_empty() {
             directory.write(discarding.iter().chain(&turn.batches))?;
+            if turn.batches[0].begins_segment {
+                self.shared.state().old_segments = directory.old_segments();
+            }
             self.report(|progress| {
                 progress.durable = turn.number;
                 progress.syncs += 1;

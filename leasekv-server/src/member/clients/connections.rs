@@ -100,7 +100,7 @@ pub(crate) struct Clients {
     pub replies: Replies,
     pub tracking: Tracking,
     /// See [`Options::max_reply_bytes`](crate::member::Options::max_reply_bytes).
-    max_reply_bytes: usize,
+    pub max_reply_bytes: usize,
 }
 
 impl Clients {

@@ -4,7 +4,7 @@
 const COMMANDS: &str = "\
     acl|deluser acl|genpass acl|getuser acl|list acl|load acl|log acl|save acl|setuser arcount ardel ardelrange \
     arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring arscan arseek arset \
-    bgrewriteaof bgsave client|capa client|import-source client|pause client|unblock client|unpause clusterscan \
+    bgsave client|capa client|import-source client|pause client|unblock client|unpause clusterscan \
     cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|cancelslotmigrations \
     cluster|count-failure-reports cluster|countkeysinslot cluster|delslots cluster|delslotsrange cluster|failover \
     cluster|flushslot cluster|flushslots cluster|forget cluster|getkeysinslot cluster|getslotmigrations \

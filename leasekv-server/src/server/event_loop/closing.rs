@@ -70,7 +70,7 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
                 }
             }
         }
-        Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),
+        Remote::Unknown { .. } => debug!("{}: {reason}", connection.from),
     }
     connections.remove(connection);
 }

@@ -1,5 +1,5 @@
 //! The checks that run once a second. They close connections that are dead or stalled, keep client-side caches from
-//! going stale, sample memory usage, and warn of unsafe options.
+//! going stale, sample memory usage, follow the memory limit, and warn of unsafe options.
 //!
 //! Terms:
 //!
@@ -16,6 +16,7 @@ use super::full_memory::FullMemory;
 use super::output::Output;
 use super::ports::Ports;
 use super::{clients, members};
+use crate::server::process::machine::MemoryLimits;
 use crate::server::process::{bootstrap_risk, system};
 use crate::server::session::commands::export;
 use crate::server::session::{Shared, slots};
@@ -56,6 +57,7 @@ impl Housekeeping {
             return;
         }
         system::resident_bytes().inspect(|bytes| shared.node.member.note_resident_bytes(*bytes));
+        follow_memory_limits(shared);
         recount_shared_messages(shared);
         clients::disconnect_stalled(polled_at, shared);
         members::disconnect_silent(polled_at, shared);
@@ -105,6 +107,22 @@ impl Housekeeping {
         }
         output.send_all(shared);
     }
+}
+
+/// Reads the limits of the process again. `docker update` and the resize of a pod change them without a signal.
+fn follow_memory_limits(shared: &mut Shared) {
+    let Some(gauge) = shared.node.gauge.clone() else { return };
+    let (limits, given) = (MemoryLimits::read(), shared.max_memory.given);
+    // Nothing can be read while the process has no file descriptor left.
+    let Some(bytes) = limits.resident.and(limits.least()) else { return };
+    if limits == gauge.limits() {
+        // A larger limit that is shared with other programs may have changed.
+        return gauge.set_limits(limits, given);
+    }
+    shared.set_max_memory(given, limits);
+    let default = shared.settings.max_memory.filter(|_| given.is_none());
+    let keys = default.map(|bytes| format!(", so the keys may take {} MiB", bytes >> 20)).unwrap_or_default();
+    log::info!("the memory limit of the process is now {} MiB{keys}", bytes >> 20);
 }
 
 /// Aborts the backups and the runs of `member verify`, each of which holds a copy of the keys.

@@ -1,4 +1,4 @@
-//! Reads from connections, and passes the bytes to the handler for their protocol: Redis, HTTP, or the protocol between
+//! Reads from connections, and passes the bytes to the handler for their protocol: Redis, or the protocol between
 //! members.
 //!
 //! Each *turn* (one iteration of the event loop) reads at most once from each ready connection, so that a busy client
@@ -34,7 +34,7 @@ use crate::server::process::system::Event;
 use crate::server::process::tls;
 use crate::server::session::client::Client;
 use crate::server::session::connections::{Connection, Connections, Intake, Remote};
-use crate::server::session::{Shared, greeting, http, serving};
+use crate::server::session::{Shared, greeting, serving};
 use leasekv::consensus::Time;
 
 /// The maximum number of bytes to read from one connection per turn. A real server uses the `usual` value. The
@@ -335,13 +335,6 @@ impl Input {
             Remote::Member(_) if at == bytes.len() => Ok(at),
             Remote::Member(from) => {
                 Ok(at + members::receive(connection, from, &bytes[at..], now, shared, &self.links)?)
-            }
-            Remote::Http => {
-                if http::answer(bytes, shared, &lock(&self.links), connection.output.buffer_mut()) {
-                    connection.is_closing = true;
-                    at = bytes.len();
-                }
-                Ok(at)
             }
         }
     }

@@ -33,11 +33,13 @@
 //! | `clients` | the rules by which clients are disconnected |
 //! | `budgeting` | `Budgeting` derives the clients' budget from the memory that is left |
 //! | `standalone` | opens and closes the standalone port |
+//! | `http_port` | a thread that serves the HTTP port, and answers `/live` even during a long turn |
 //! | `ports` | `Ports` accepts connections |
 //! | `full_memory` | `FullMemory` logs when writes are refused for `--max-memory` |
 //! | `housekeeping` | `Housekeeping` runs the checks that are due once a second |
 //! | `inquiry` | `Inquiry` polls the other addresses in a single server's `--members`, to detect a split brain |
-//! | `reloading` | `Reloaders` reloads the TLS, password and users files after SIGHUP or a change |
+//! | `config_file` | `ConfigFile` finds what has changed in the config file, and applies `max-memory` |
+//! | `reloading` | `Reloaders` reloads the TLS, password, users and config files after SIGHUP or a change |
 //! | `shutdown` | `Shutdown` shuts the server down gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |
 //! | `waiting` | a minimal loop for a server with an empty directory, until it has bootstrapped or joined a cluster |
@@ -47,9 +49,11 @@
 mod budgeting;
 mod clients;
 mod closing;
+mod config_file;
 mod copies;
 mod full_memory;
 mod housekeeping;
+mod http_port;
 mod input;
 mod inquiry;
 mod intake;
@@ -67,7 +71,9 @@ mod tokens;
 mod turn;
 mod waiting;
 
+pub(crate) use config_file::ConfigFile;
 pub use running::run_server;
+pub(crate) use running::run_with_config_file;
 #[cfg(test)]
 pub(crate) use {
     ports::Ports,

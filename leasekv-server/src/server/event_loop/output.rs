@@ -186,14 +186,12 @@ impl Output {
         };
         connection.is_dirty = false;
         let sent_early = connection.client_mut().map_or(0, |client| std::mem::take(&mut client.sent_early));
-        shared.metrics.output_bytes += sent_early as u64;
+        let mut sent_bytes = sent_early;
         let before = connection.output.len() + sent_early;
         let sent = loop {
             let unsent = connection.output.len();
             let sent = connection.output.send(&mut connection.stream);
-            if connection.client().is_some() {
-                shared.metrics.output_bytes += (unsent - connection.output.len()) as u64;
-            }
+            sent_bytes += unsent - connection.output.len();
             match sent {
                 // All output is sent. If requests were refused for lack of memory, `write_refusals` now appends their
                 // error replies, and the loop sends them.
@@ -201,9 +199,10 @@ impl Output {
                 sent => break sent,
             }
         };
-        let has_sent = connection.output.len() != before;
-        if let Some(client) = connection.client_mut().filter(|_| has_sent) {
+        if let Some(client) = connection.client_mut().filter(|_| sent_bytes > 0) {
             client.sent_at = shared.node.now();
+            client.totals.output_bytes += sent_bytes as u64;
+            shared.metrics.output_bytes += sent_bytes as u64;
         }
         match sent {
             Err(error) => return close(&connection, &error.to_string(), shared),

@@ -2,7 +2,7 @@
 //!
 //! There are up to three ports. The *cluster port* (`--listen`) serves Redis clients and the other members. The
 //! *standalone port* (`--listen-standalone`) makes the cluster look like a single Redis server. The HTTP port
-//! (`--http`) serves health probes and metrics.
+//! (`--http`) serves health probes and metrics. It is only bound here, because [a thread](super::http_port) serves it.
 //!
 //! Each accepted connection takes a *slot*, and each kind of slot has its own limit:
 //!
@@ -11,11 +11,10 @@
 //!   reachable for operators and other members.
 //! - At the standalone port, a connection beyond `--max-clients` gets a *surplus* slot instead. That slot is held only
 //!   so that the client can be sent the error that there are too many clients.
-//! - HTTP connections have their own slots.
 //!
-//! If all operator slots or all HTTP slots are taken, a new connection evicts an old connection whose *grace period* is
-//! over. The grace period is the short time that a connection gets to send its request. If no connection can be
-//! evicted, the new connection stays in the listen backlog, and accepting is retried shortly.
+//! If all operator slots are taken, a new connection evicts an old connection whose *grace period* is over. The grace
+//! period is the short time that a connection gets to send its request. If no connection can be evicted, the new
+//! connection stays in the listen backlog, and accepting is retried shortly.
 
 use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
@@ -26,10 +25,11 @@ use log::{info, warn};
 use mio::{Interest, Token};
 
 use super::closing::close_now;
+use super::http_port::HttpListener;
 use super::lingering::Lingering;
 use super::output::Output;
 use super::standalone::Port;
-use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, WAKER};
+use super::tokens::{FIRST_CONNECTION, LISTENER, STANDALONE, WAKER};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
@@ -49,7 +49,8 @@ pub(crate) struct Ports {
     pub(crate) poll: Poll,
     pub(crate) waker: Arc<Waker>,
     listener: TcpListener,
-    pub(super) http: Option<TcpListener>,
+    /// The HTTP port, until its thread has taken it.
+    pub(super) http: Option<HttpListener>,
     standalone: Option<Port>,
     tls: Option<Tls>,
     /// When to call [`accept_all`](Self::accept_all) again, because connections may be waiting for a free slot.
@@ -65,8 +66,7 @@ impl Ports {
         let listener =
             bind(settings.listen).map_err(|error| Fatal::of_option(format!("--listen {}", settings.listen), &error))?;
         let http = settings.http.map(|address| {
-            let http = bind(address).and_then(|http| listen(http, &poll, HTTP));
-            http.map_err(|error| Fatal::of_option(format!("--http {address}"), &error))
+            HttpListener::bind(address).map_err(|error| Fatal::of_option(format!("--http {address}"), &error))
         });
         let http = http.transpose()?;
         if settings.listen.port() == 0 {
@@ -96,16 +96,12 @@ impl Ports {
         self.retry_at = None;
         self.accept(LISTENER, shared, lingering);
         self.accept(STANDALONE, shared, lingering);
-        if self.http.is_some() {
-            self.accept(HTTP, shared, lingering);
-        }
     }
 
     /// Accepts the connections that wait at one listener, until none is left or no slot is available.
     pub(super) fn accept(&mut self, listener: Token, shared: &mut Shared, lingering: &mut Lingering) {
         loop {
             let kind = match listener {
-                HTTP => SlotKind::Http,
                 _ if SlotKind::Client.is_free(shared) => SlotKind::Client,
                 STANDALONE => SlotKind::Surplus,
                 _ => SlotKind::Operator,
@@ -118,9 +114,8 @@ impl Ports {
                     return;
                 }
             }
-            let accepted = match (listener, &self.http) {
-                (HTTP, Some(http)) => http.accept(),
-                (STANDALONE, _) => self.standalone.as_ref().map_or(Err(ErrorKind::WouldBlock.into()), Port::accept),
+            let accepted = match listener {
+                STANDALONE => self.standalone.as_ref().map_or(Err(ErrorKind::WouldBlock.into()), Port::accept),
                 _ => self.listener.accept(),
             };
             match accepted {
@@ -169,18 +164,15 @@ impl Ports {
         }
         let mut stream = match &self.tls {
             Some(tls) if listener == STANDALONE => tls.accept_application(socket).map_err(|error| error.to_string())?,
-            Some(tls) if listener != HTTP => tls.accept(socket).map_err(|error| error.to_string())?,
-            _ => Stream::Plain(socket),
+            Some(tls) => tls.accept(socket).map_err(|error| error.to_string())?,
+            None => Stream::Plain(socket),
         };
         let index = connections.next_index();
         let token = Token(FIRST_CONNECTION + index);
         let both = Interest::READABLE | Interest::WRITABLE;
         let registered = self.poll.registry().register(stream.socket(), token, both);
         registered.map_err(|error| error.to_string())?;
-        let remote = match listener {
-            HTTP => Remote::Http,
-            _ => Remote::Unknown { is_over_limit: kind != SlotKind::Client },
-        };
+        let remote = Remote::Unknown { is_over_limit: kind != SlotKind::Client };
         connections.add(from, stream, remote, node.now());
         let connection = connections.get_mut(index).expect("it was just added");
         connection.is_standalone = listener == STANDALONE;

@@ -1,5 +1,6 @@
 //! Reloads the TLS files, the password files and the users file: after SIGHUP and, with `--reload-on-change`, whenever
-//! they have changed.
+//! they have changed. The [config file](super::config_file) is reloaded only after SIGHUP, because half of it can be valid
+//! and set a lower limit.
 //!
 //! The files are read on threads, because a file system may hang. Files that are used together form a [`Group`], such
 //! as a certificate and its key. Each group is read on its own thread, so that a read that hangs does not delay the
@@ -27,6 +28,7 @@ use std::time::{Duration, Instant};
 use log::{info, warn};
 
 use super::closing::unblock_if_closed;
+use super::config_file::{Changes, ConfigFile};
 use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::rights::Users;
@@ -68,6 +70,7 @@ pub(super) enum Group {
     Passwords,
     StandalonePasswords,
     Users(PathBuf),
+    Config(ConfigFile),
 }
 
 /// What a [`Group`] of files contains.
@@ -77,6 +80,7 @@ pub(super) enum Contents {
     Passwords(Password),
     StandalonePasswords(Vec<Password>),
     Users(UsersFile),
+    Config(Changes),
 }
 
 /// The parsed contents of a group, or an error message. The contents are `None` if the settings name no such files.
@@ -128,6 +132,7 @@ impl Group {
             Group::Passwords => settings.password.iter().flat_map(Password::files).collect(),
             Group::StandalonePasswords => settings.standalone_password_file.iter().collect(),
             Group::Users(file) => vec![file],
+            Group::Config(file) => vec![&file.path],
         }
     }
 
@@ -152,6 +157,7 @@ impl Group {
                 Ok(Some(Contents::StandalonePasswords(standalone_passwords(source, Some(file), None)?)))
             }
             (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(source, file)?))),
+            (Group::Config(file), ..) => Ok(Some(Contents::Config(file.read(source)?))),
             _ => Ok(None),
         }
     }
@@ -228,7 +234,8 @@ impl Reloader {
 
     /// From now on, reloads the files when they change.
     pub(super) fn watch(&mut self, settings: &Settings) {
-        self.watch_at = (!self.group.files(settings).is_empty()).then(system::now);
+        let is_watched = !matches!(self.group, Group::Config(_)) && !self.group.files(settings).is_empty();
+        self.watch_at = is_watched.then(system::now);
     }
 
     /// The names of the affected files, if the last reload has failed or a read hangs.
@@ -369,13 +376,14 @@ impl Reloader {
             Group::Passwords => "keeping the previous passwords of --listen",
             Group::StandalonePasswords => "keeping the previous passwords of --listen-standalone",
             Group::Users(_) => "keeping the previous users",
+            Group::Config(_) => "cannot use the config file, keeping the previous max-memory",
         };
         warn!("{}: {what}: {problem}", self.trigger);
     }
 }
 
 impl Reload {
-    /// Applies new certificates or passwords. Must not be called for new users, which [`Reloaders::advance`] applies.
+    /// Applies new certificates or passwords. Must not be called for other files, which [`Reloaders::advance`] applies.
     ///
     /// A new certificate is checked against `usage`, which holds this member's address and whether it has peers.
     /// `usage` is `None` while the server is not a member yet.
@@ -422,7 +430,7 @@ impl Reload {
                 note_passwords("--listen-standalone", &settings.standalone_passwords, &new);
                 settings.standalone_passwords = new;
             }
-            Contents::Users(_) => unreachable!("new users are applied by `Reloaders::advance`"),
+            Contents::Users(_) | Contents::Config(_) => unreachable!("these are applied by `Reloaders::advance`"),
         }
         Ok(())
     }
@@ -448,6 +456,10 @@ impl Reloaders {
         Reloaders { reloaders, tls, links }
     }
 
+    pub(super) fn add_config_file(&mut self, file: ConfigFile) {
+        self.reloaders.push(Reloader::new(Group::Config(file)));
+    }
+
     pub(super) fn watch(&mut self, settings: &Settings) {
         self.reloaders.iter_mut().for_each(|it| it.watch(settings));
     }
@@ -466,7 +478,8 @@ impl Reloaders {
 
     /// Starts the reads that are due, and applies the results of those that have finished.
     pub(super) fn advance(&mut self, shared: &mut Shared, output: &mut Output) {
-        let (node, present_users, mut users) = (&shared.node, &shared.connections.users, None);
+        let (node, present_users) = (&shared.node, &shared.connections.users);
+        let (mut users, mut config) = (None, None);
         for reloader in &mut self.reloaders {
             reloader.advance(&mut shared.settings, |reload, settings| match reload.contents {
                 Contents::Users(new) => {
@@ -475,6 +488,10 @@ impl Reloaders {
                         new.warnings.iter().for_each(|warning| warn!("{warning}"));
                         users = Some((new.users, reload.trigger));
                     }
+                    Ok(())
+                }
+                Contents::Config(changes) => {
+                    config = Some(changes);
                     Ok(())
                 }
                 _ => {
@@ -487,6 +504,9 @@ impl Reloaders {
         }
         if let Some((users, trigger)) = users {
             replace_users(users, trigger, shared, output);
+        }
+        if let Some(changes) = config {
+            changes.apply(shared);
         }
         shared.metrics.failed_reloads =
             self.reloaders.iter().filter_map(|it| it.failed_files(&shared.settings)).collect();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use log::{info, warn};
 
+use super::config_file::ConfigFile;
 use super::new_store;
 use super::ports::Ports;
 use super::tokens::SIGNALS;
@@ -15,6 +16,7 @@ use crate::server::config::settings::{PASSWORD_VARIABLE, Settings};
 use crate::server::config::users::UsersFile;
 use crate::server::outbound::{asking, enrolling};
 use crate::server::process::machine::MemoryLimits;
+use crate::server::process::max_memory::MaxMemory;
 use crate::server::process::memory::Gauge;
 use crate::server::process::node::Node;
 use crate::server::process::signals::Requested;
@@ -44,6 +46,16 @@ use leasekv::disk::Failure;
 ///
 /// If the server cannot start, or its disk fails.
 pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<UsersFile>) -> Result<(), Fatal> {
+    run_with_config_file(settings, safeguards, users, None)
+}
+
+/// Like [`run_server`], but SIGHUP also reads the `config` file again.
+pub(crate) fn run_with_config_file(
+    settings: Settings,
+    safeguards: Safeguards,
+    users: Option<UsersFile>,
+    config: Option<ConfigFile>,
+) -> Result<(), Fatal> {
     // Warn if the previous process died while it was replaying a log entry at startup, because the same entry may crash
     // this process too.
     marker::warning(&settings).iter().for_each(|warning| warn!("{warning}"));
@@ -68,6 +80,7 @@ pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<User
     if safeguards.reloads_on_change {
         server.watch_files();
     }
+    config.into_iter().for_each(|file| server.add_config_file(file));
     // Act on the signals that arrived during startup.
     server.obey_signals(Requested { shutdown: signals.wants_stop(), reload: signals.wants_reload() });
     let served = run(&mut server);
@@ -113,12 +126,10 @@ fn start(
     settings.max_clients = machine::raise_file_limit(settings.max_clients);
     let memory_limits = MemoryLimits::read();
     let (gauge, given_max_memory) = (Gauge::new(memory_limits), settings.max_memory);
-    memory_limits.least().inspect(|bytes| settings.fit_buffers_into(*bytes));
-    // The default does not lower `--max-buffers`, so it is set afterwards.
-    let default_max_memory =
-        memory_limits.default_max_memory(1).filter(|_| !safeguards.has_max_memory && given_max_memory.is_none());
+    let max_memory = MaxMemory::new(&settings, safeguards.has_max_memory);
+    max_memory.derive(memory_limits, &mut settings);
+    let default_max_memory = settings.max_memory.filter(|_| max_memory.given.is_none());
     if let Some(bytes) = default_max_memory {
-        settings.max_memory = Some(bytes);
         info!("the keys may take {} MiB, which is half of the memory limit (--max-memory)", bytes >> 20);
     }
     let tls = waiting::read_tls(&settings, early)?;
@@ -133,7 +144,7 @@ fn start(
             let address = settings.advertise.clone();
             tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string())).map_err(Fatal::transient)?;
         }
-        waiting::wait_to_join(&settings, ports.http.as_ref(), early)?;
+        waiting::wait_to_join(&settings, ports.http.as_ref().map(|http| &http.listener), early)?;
         if early.wants_stop() {
             return Ok(None);
         }
@@ -155,7 +166,7 @@ fn start(
         machine::low_limit_warning(limit, max_memory).inspect(|warning| warn!("{warning}"));
     }
     node.gauge = gauge.map(Arc::new);
-    node.gauge.iter().for_each(|gauge| gauge.set_limits(memory_limits, given_max_memory));
+    node.gauge.iter().for_each(|gauge| gauge.set_limits(memory_limits, max_memory.given));
     node.member.set_process_memory(node.gauge.clone().map(|gauge| gauge as _), default_max_memory.is_some());
     // If this server joined in an earlier run but has received nothing from the leader, it may have joined with a wrong
     // address. So it sends its current address to the cluster.
@@ -164,5 +175,5 @@ fn start(
     }
     // A member that has joined through `--members` starts as a learner, and asks the leader to make it a voter.
     enrolling::claim_vote(&settings, &node).map_err(Fatal::no_thread)?;
-    Server::new(settings, ports, signals, tls, users, node).map(Some)
+    Server::new(max_memory, settings, ports, signals, tls, users, node).map(Some)
 }

@@ -21,21 +21,24 @@ use log::warn;
 use mio::Token;
 
 use super::budgeting::Budgeting;
+use super::config_file::ConfigFile;
 use super::copies::Waiters;
 use super::housekeeping::{self, Housekeeping};
+use super::http_port::HttpPort;
 use super::input::Input;
 use super::inquiry::Inquiry;
 use super::output::Output;
 use super::ports::Ports;
 use super::reloading::Reloaders;
 use super::shutdown::{Ending, Shutdown};
-use super::tokens::{FIRST_CONNECTION, FIRST_LINK, HTTP, LISTENER, SIGNALS, STANDALONE, WAKER};
+use super::tokens::{FIRST_CONNECTION, FIRST_LINK, LISTENER, SIGNALS, STANDALONE, WAKER};
 use super::{clients, members, resuming};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::config::users::UsersFile;
 use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
+use crate::server::process::max_memory::MaxMemory;
 use crate::server::process::node::Node;
 use crate::server::process::signals::Requested;
 use crate::server::process::system::{self, Event, Events, Signals};
@@ -53,6 +56,7 @@ use leasekv::id::Id;
 #[derive(Debug)]
 pub(crate) struct Server {
     ports: Ports,
+    http: Option<HttpPort>,
     signals: Signals,
     pub(crate) links: Arc<Mutex<Links>>,
     keep_alive: KeepAlive,
@@ -99,6 +103,7 @@ impl Phase {
 impl Server {
     /// Opens the ports for a node that has started.
     pub(crate) fn new(
+        max_memory: MaxMemory,
         settings: Settings,
         ports: Ports,
         signals: Signals,
@@ -117,12 +122,14 @@ impl Server {
         // Listen only now, because startup can take seconds. A client whose connection is refused during startup can
         // try another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;
+        let http = ports.http.take().map(|http| http.serve(keep_alive.pulse(), Arc::clone(&ports.waker)));
+        let http = http.transpose().map_err(Fatal::no_thread)?;
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
         let housekeeping = Housekeeping::new(node.now());
         let (budget, unsent_bytes) = (ClientBudget::UNLIMITED, UnsentBytes::USUAL);
         let mut shared =
-            Shared { settings, node, metrics, connections, budget, unsent_bytes, is_shutdown_requested: false };
+            Shared { settings, max_memory, node, metrics, connections, budget, unsent_bytes, is_shutdown_requested: false };
         let reloaders = Reloaders::new(tls.clone(), users.as_ref(), Arc::clone(&links));
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;
@@ -137,6 +144,7 @@ impl Server {
         ports.update_standalone(&mut shared, &mut output);
         Ok(Server {
             ports,
+            http,
             signals,
             keep_alive,
             shared,
@@ -163,6 +171,7 @@ impl Server {
                 self.handle_events(events);
                 self.reloaders.advance(&mut self.shared, &mut self.output);
                 self.read_input();
+                self.http.iter().for_each(|http| http.answer(&self.shared, &self.links));
                 self.budgeting.update(self.turn.polled_at, &mut self.shared);
                 Ok(Some(Phase::Step))
             }
@@ -214,11 +223,11 @@ impl Server {
     fn handle_events(&mut self, events: &Events) {
         // Handle the listeners last. A new connection may evict another one and reuse its token, and must not receive
         // the events that were meant for the evicted one.
-        let is_listener = |event: &&Event| matches!(event.token(), LISTENER | HTTP | STANDALONE);
+        let is_listener = |event: &&Event| matches!(event.token(), LISTENER | STANDALONE);
         for event in events.iter().filter(|event| !is_listener(event)).chain(events.iter().filter(is_listener)) {
             let Server { ports, links, shared, input, output, .. } = self;
             match event.token() {
-                LISTENER | HTTP | STANDALONE => ports.accept(event.token(), shared, &mut output.lingering),
+                LISTENER | STANDALONE => ports.accept(event.token(), shared, &mut output.lingering),
                 WAKER => {}
                 SIGNALS => self.obey_signals(Requested::default()),
                 Token(token) if token < FIRST_CONNECTION => {
@@ -249,6 +258,11 @@ impl Server {
     /// From now on, reloads files when they change.
     pub(super) fn watch_files(&mut self) {
         self.reloaders.watch(&self.shared.settings);
+    }
+
+    /// From now on, SIGHUP also reads this file.
+    pub(super) fn add_config_file(&mut self, file: ConfigFile) {
+        self.reloaders.add_config_file(file);
     }
 
     /// Replaces the users as a reload would, but without reading a file or starting a thread.
@@ -381,7 +395,7 @@ impl Server {
     /// Closes the ports and the connections. Client connections with undelivered replies stay open in the returned
     /// [`Ending`].
     pub(crate) fn end(mut self) -> (Node, Ending) {
-        drop(self.ports);
+        drop((self.ports, self.http));
         let ending = self.shutdown.end(self.output.lingering, &mut self.shared);
         (self.shared.node, ending)
     }

@@ -57,6 +57,18 @@ pub(crate) struct KeepAlive {
     hang_timeout: Duration,
 }
 
+/// Lets another thread see whether the event loop hangs.
+#[derive(Debug)]
+pub(crate) struct Pulse(Weak<Mutex<State>>);
+
+impl Pulse {
+    /// Whether the present turn has lasted so long that the keep-alives have ended: for [`hang_timeout`], or for
+    /// `DISK_TIMEOUT` in a wait for the disk. It also works without peers.
+    pub(crate) fn hangs(&self) -> bool {
+        self.0.upgrade().is_some_and(|state| duty(lock(&state).turn, system::now()) == Duty::GiveUp)
+    }
+}
+
 /// The state that the event loop shares with the thread.
 #[derive(Debug, Default)]
 struct State {
@@ -108,6 +120,10 @@ impl KeepAlive {
             Watcher { state: Arc::downgrade(&state), links, due_at: system::now(), last_duty: Duty::Send };
         let thread = Repeater::start("keep-alive", move || watcher.tick())?;
         Ok(KeepAlive { state, thread, hang_timeout })
+    }
+
+    pub(crate) fn pulse(&self) -> Pulse {
+        Pulse(Arc::downgrade(&self.state))
     }
 
     /// Records that a turn begins. The thread sends keep-alives if the turn becomes long.
@@ -269,6 +285,20 @@ mod tests {
             keep_alive.end_turn();
             assert_eq!(timeout(), None);
         }
+    }
+
+    #[test]
+    fn the_pulse_fails_only_while_a_turn_is_past_its_timeout() {
+        let keep_alive = keep_alive(60);
+        let pulse = keep_alive.pulse();
+        let hangs = [0, 59, 60].map(|seconds| {
+            keep_alive.begin_turn();
+            lock(&keep_alive.state).turn.iter_mut().for_each(|it| it.began -= Duration::from_secs(seconds));
+            pulse.hangs()
+        });
+        assert_eq!(hangs, [false, false, true]);
+        keep_alive.end_turn();
+        assert!(!pulse.hangs());
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
 //! | `clock` | the member's clock, which counts suspended time |
 //! | `machine` | resource limits, CPU times and thread priorities |
+//! | `max_memory` | derives the limits for keys and buffers from `--max-memory` |
 //! | `sharing` | measures the memory that other programs take |
 //! | `memory` | measures how much memory the process has left |
 //! | [`logging`] | writes the log without blocking |
@@ -50,6 +51,7 @@ pub(crate) mod links;
 pub(crate) mod liveness;
 pub mod logging;
 pub(crate) mod machine;
+pub(crate) mod max_memory;
 pub(crate) mod memory;
 mod messages;
 #[cfg(feature = "mistakes")]

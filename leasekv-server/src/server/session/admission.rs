@@ -286,7 +286,7 @@ fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
     use Op::*;
     match spec.op {
         Auth | ClientKill | ClientTracking | ConfigResetstat | ConfigSet | Hello | Info | Latency => true,
-        Monitor | Reset | Shutdown | SlowlogGet | SlowlogLen | SlowlogReset => true,
+        Bgrewriteaof | Monitor | Reset | Shutdown | SlowlogGet | SlowlogLen | SlowlogReset => true,
         Ping => client.subscriptions.count() > 0,
         op => channels::changes_subscriptions(op),
     }

@@ -1,4 +1,4 @@
-//! The connections that were opened by clients, other members and HTTP clients.
+//! The connections that were opened by clients and other members.
 //!
 //! Terms:
 //!
@@ -30,7 +30,7 @@ const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 /// idle.
 const IDLE_OUTPUT_CAPACITY: usize = 4 << 10;
 
-/// An incoming connection, from a Redis client, another member or an HTTP client.
+/// An incoming connection, from a Redis client or another member.
 #[derive(Debug)]
 pub(crate) struct Connection {
     /// The connection's ID. It is reused only after more than eight billion further connections. The low bits are the
@@ -114,8 +114,6 @@ pub(crate) enum Remote {
     },
     Client(Box<Client>),
     Member(Id),
-    /// An HTTP client that reads metrics or checks the server's health.
-    Http,
 }
 
 impl Connection {
@@ -192,12 +190,11 @@ pub(crate) enum SlotKind {
     /// An extra slot at the standalone port. It holds a connection until the server can reply that there are too many
     /// clients.
     Surplus,
-    Http,
 }
 
 /// The IDs of the connections that occupy each kind of slot.
 #[derive(Debug, Default)]
-pub(crate) struct SlotUsage([BTreeSet<u64>; 4]);
+pub(crate) struct SlotUsage([BTreeSet<u64>; 3]);
 
 impl SlotUsage {
     pub(crate) fn of(&self, kind: SlotKind) -> &BTreeSet<u64> {

@@ -1,17 +1,24 @@
-//! The HTTP server for health checks and Prometheus. It answers one request on each connection, and ignores the
-//! request's body.
+//! The pages for health checks and Prometheus. A connection carries one request, whose body is ignored.
 
 use super::shared::Shared;
 use crate::server::process::links::Links;
 
 /// The maximum length of a request line and its headers.
-const MAX_HEAD_BYTES: usize = 8 << 10;
+pub(crate) const MAX_HEAD_BYTES: usize = 8 << 10;
 
 /// The status and the text of a response.
 type Response = (&'static str, String);
 
-/// Answers the HTTP request at the beginning of `bytes`. Returns `true` if a response was written; the connection must
-/// then be closed. Returns `false` if the headers are not complete yet.
+/// The page `/live`, which needs nothing from the event loop.
+pub(crate) fn liveness(hangs: bool) -> Response {
+    match hangs {
+        true => ("503 Service Unavailable", "its event loop hangs\n".to_owned()),
+        false => ("200 OK", "it lives\n".to_owned()),
+    }
+}
+
+/// Answers the HTTP request at the beginning of `bytes`, unless it is for [`liveness`]. Returns `true` if a response was
+/// written; the connection must then be closed. Returns `false` if the headers are not complete yet.
 pub(crate) fn answer(bytes: &[u8], shared: &Shared, links: &Links, to: &mut Vec<u8>) -> bool {
     respond(bytes, |path| page(path, shared, links), to)
 }
@@ -23,7 +30,6 @@ fn page(path: &str, shared: &Shared, links: &Links) -> Option<Response> {
             let text = shared.metrics.text(node, &shared.connections, links);
             ("200 OK", text)
         }
-        "/live" => ("200 OK", "it lives\n".to_owned()),
         "/ready" => match node.problem() {
             None => ("200 OK", format!("member {} leads\n", node.leader())),
             Some(problem) => ("503 Service Unavailable", format!("{problem}\n")),
@@ -77,7 +83,7 @@ mod tests {
     /// Returns the response to a request, or `None` if the request is incomplete.
     fn answered(request: &[u8]) -> Option<String> {
         let mut to = Vec::new();
-        let page = |path: &str| (path == "/live").then(|| ("200 OK", "it lives\n".to_owned()));
+        let page = |path: &str| (path == "/live").then(|| liveness(false));
         let is_answered = respond(request, page, &mut to);
         let response = String::from_utf8(to).expect("a text");
         assert_eq!(is_answered, !response.is_empty());

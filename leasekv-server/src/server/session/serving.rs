@@ -112,6 +112,7 @@ pub(crate) fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shar
                 note_command(caller.client, &request, now);
                 is_closing = dispatch::run(caller, spec, args, sent, shared, now);
                 shared.metrics.commands += 1;
+                caller.client.totals.commands += 1;
                 // For a blocking `XREAD`, the ID `$` refers to the moment at which the request reached the socket. If
                 // this follower was busy, it may have applied new stream entries since then, which the client must not
                 // miss. So tell the member how long the request has waited in the socket.
@@ -137,6 +138,7 @@ pub(crate) fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shar
     }
     caller.client.parser = parser;
     shared.metrics.input_bytes += at as u64;
+    caller.client.totals.input_bytes += at as u64;
     if at < bytes.len() || bytes.len() >= LONG_READ_BYTES {
         caller.client.pipelined_at = Some(now);
     }
@@ -245,6 +247,7 @@ fn refuse(
     note_command(caller.client, request, now);
     dispatch::reject(caller, request.args, &error, shared);
     shared.metrics.commands += 1;
+    caller.client.totals.commands += 1;
     false
 }
 

@@ -9,6 +9,8 @@ use crate::member::Member;
 use crate::redis::Keyspace;
 use crate::redis::statistics::Statistics;
 use crate::server::config::settings::Settings;
+use crate::server::process::machine::MemoryLimits;
+use crate::server::process::max_memory::MaxMemory;
 use crate::server::process::node::Node;
 
 /// State shared by all connections.
@@ -16,6 +18,8 @@ use crate::server::process::node::Node;
 pub(crate) struct Shared {
     /// The validated options from the command line and the config file.
     pub settings: Settings,
+    /// What the memory limits in `settings` are derived from. See [`set_max_memory`](Self::set_max_memory).
+    pub max_memory: MaxMemory,
     /// This server's Raft node, including its storage.
     pub node: Node,
     pub metrics: Metrics,
@@ -29,6 +33,16 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Sets `--max-memory` to a size, to 0 for no limit, or to `None` for the default. Everything that derives from it and
+    /// from the process's `limits` becomes what it would be after a start with them.
+    pub(crate) fn set_max_memory(&mut self, given: Option<usize>, limits: MemoryLimits) {
+        self.max_memory.given = given;
+        self.max_memory.derive(limits, &mut self.settings);
+        self.node.gauge.iter().for_each(|gauge| gauge.set_limits(limits, given));
+        self.node.member.set_max_memory(self.settings.max_memory, given.is_none());
+        self.node.member.set_max_reply_bytes(self.settings.max_unread_bytes());
+    }
+
     /// The memory for the replies to all clients, in bytes.
     #[inline]
     pub(crate) fn reply_budget(&self) -> usize {

@@ -11,7 +11,7 @@
 //! - An operator slot allows only administrative commands (see [`is_for_operators`]). Any other command needs a client
 //!   slot. If none is free, the connection gets an error and is closed.
 //! - When all operator slots are taken, a new connection evicts an old one whose grace period is over (see
-//!   [`evictable_at`]). The same rule applies to the slots for HTTP.
+//!   [`evictable_at`]).
 //! - A connection in an operator slot is closed after [`IDLE_TIMEOUT`] without a command.
 //!
 //! An *operator* here is an administrator or a command-line tool that connects to `--listen`. The standalone port
@@ -42,7 +42,7 @@ impl SlotKind {
         match self {
             SlotKind::Client => max_clients,
             SlotKind::Operator => 48,
-            SlotKind::Surplus | SlotKind::Http => 16,
+            SlotKind::Surplus => 16,
         }
     }
 
@@ -69,7 +69,7 @@ pub(super) fn is_for_operators(args: &[&[u8]]) -> bool {
     // The tools begin with `AUTH` or `PING`.
     redis::look_up(args).is_ok_and(|spec| match spec.op {
         Auth | ClientKill | ClientList | Info | Latency | Ping | Quit | SentinelFailover | Shutdown => true,
-        SlowlogGet | SlowlogLen | SlowlogReset => true,
+        Bgrewriteaof | SlowlogGet | SlowlogLen | SlowlogReset => true,
         _ => is_tool_command(spec.name),
     })
 }
@@ -93,7 +93,7 @@ pub(crate) fn evictable_at(connection: &Connection) -> Time {
         Remote::Client(client) if client.is_authenticated && is_tool_command(client.last_command.0) => {
             client.last_command.1 + TOOL_GRACE
         }
-        Remote::Unknown { .. } | Remote::Http if connection.input.is_empty() && !connection.stream.has_begun_tls() => {
+        Remote::Unknown { .. } if connection.input.is_empty() && !connection.stream.has_begun_tls() => {
             connection.since + SILENT_GRACE
         }
         _ => connection.since + GREETING_GRACE,
@@ -138,8 +138,6 @@ mod tests {
             (Remote::Unknown { is_over_limit: true }, "", at(20), Some(0)),
             (Remote::Unknown { is_over_limit: true }, "\0", at(200), Some(0)),
             (Remote::Unknown { is_over_limit: false }, "", at(20), None),
-            (Remote::Http, "", at(20), None),
-            (Remote::Http, "GET", at(200), None),
             (operator("ping", |_| {}), "", at(200), Some(100)),
             (operator("ping", |it| it.has_client_slot = true), "", at(200), None),
             (operator("dbsize", |_| {}), "", at(1_100), Some(100)),
@@ -161,11 +159,11 @@ mod tests {
 
     #[test]
     fn operators_have_48_slots_for_the_commands_that_the_manual_lists() {
-        let kinds = [SlotKind::Client, SlotKind::Operator, SlotKind::Surplus, SlotKind::Http];
-        assert_eq!(kinds.map(|kind| kind.limit(7)), [7, 48, 16, 16]);
+        let kinds = [SlotKind::Client, SlotKind::Operator, SlotKind::Surplus];
+        assert_eq!(kinds.map(|kind| kind.limit(7)), [7, 48, 16]);
         let is_allowed = |line: &str| is_for_operators(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
         let listed = "auth a,ping,quit,info,dbsize,client list,client kill a,slowlog get,slowlog len,slowlog reset,\
-                      latency latest,latency reset,sentinel failover a,shutdown,leasekv.member LIST";
+                      latency latest,latency reset,sentinel failover a,shutdown,bgrewriteaof,leasekv.member LIST";
         listed.split(',').for_each(|line| assert!(is_allowed(line), "{line}"));
         let others = "get a,hello,client id,config get a,monitor,sentinel masters,nonsense";
         others.split(',').for_each(|line| assert!(!is_allowed(line), "{line}"));

@@ -30,8 +30,8 @@ fn check(world: &World, index: usize, conditions: &str) {
     }
 }
 
-fn statuses(world: &World, index: usize) -> [String; 2] {
-    ["/live", "/ready"].map(|path| get(world, index, path)[9..12].to_owned())
+fn readiness(world: &World, index: usize) -> String {
+    get(world, index, "/ready")[9..12].to_owned()
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn the_pages_show_each_members_role_a_lagging_follower_and_the_loss_of_the_major
     check(&world, leader, "leader=1 leader_known=1 ready=1 voter=1 voters=3 learners=1 links=3 commit_wait_seconds=0");
     check(&world, sound, "leader=0 leader_known=1 ready=1 voter=1 voters=3 learners=1 lease_seconds=0 age_seconds<1");
     check(&world, learner, "leader=0 leader_known=1 ready=0 voter=0 voters=3 learners=1");
-    assert_eq!([sound, learner].map(|index| statuses(&world, index)), [["200", "200"], ["200", "503"]]);
+    assert_eq!([sound, learner].map(|index| readiness(&world, index)), ["200", "503"]);
 
     world.cluster.crash(lost);
     let client = world.connect(leader);
@@ -63,7 +63,7 @@ fn the_pages_show_each_members_role_a_lagging_follower_and_the_loss_of_the_major
     world.run_for(6 * SECOND);
     check(&world, leader, "leader=0 leader_known=0 ready=0 lease_seconds=0");
     check(&world, sound, "leader_known=0 ready=0 links=0 age_seconds>6");
-    assert_eq!(statuses(&world, leader), ["200", "503"]);
+    assert_eq!(readiness(&world, leader), "503");
 }
 
 #[test]

@@ -110,6 +110,12 @@ impl Directory {
         false
     }
 
+    pub(crate) fn request_rewrite(&mut self) {}
+
+    pub(crate) fn is_rewriting(&self) -> bool {
+        false
+    }
+
     pub(crate) fn unsynced(&self) -> usize {
         self.submissions.unsynced()
     }

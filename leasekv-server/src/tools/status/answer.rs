@@ -79,7 +79,7 @@ impl Answer {
     pub(super) fn members(&self) -> Vec<ListedMember<'_>> {
         let leader = self.field("leader").filter(|id| *id != "-" && !self.is_leader());
         if leader.is_none() && self.field("member0").is_some() {
-            return (0..MAX_MEMBERS).map_while(|number| self.listed_member(number)).collect();
+            return self.listed_members();
         }
         let members = self.pairs("member_addresses").into_iter().take(MAX_MEMBERS);
         let member = |(id, address)| {
@@ -88,6 +88,11 @@ impl Answer {
             ListedMember { id, address, role: (leader == Some(id)).then_some("leader"), is_heard, is_working: false }
         };
         members.map(member).collect()
+    }
+
+    /// The members with their roles. Only a leader knows their states.
+    pub(super) fn listed_members(&self) -> Vec<ListedMember<'_>> {
+        (0..MAX_MEMBERS).map_while(|number| self.listed_member(number)).collect()
     }
 
     fn listed_member(&self, number: usize) -> Option<ListedMember<'_>> {

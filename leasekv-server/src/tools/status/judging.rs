@@ -21,7 +21,7 @@
 use std::collections::BTreeSet;
 
 use super::answer::{Answer, Answers, Failure, ListedMember};
-use super::{Report, Row, Verdict, sides};
+use super::{Report, Row, Verdict, differences, sides};
 use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::server::process::bootstrap_risk;
 use crate::server::storage::disk_space;
@@ -47,7 +47,7 @@ pub(super) fn judge(answers: &Answers) -> Report {
         sides.len(),
         described.join("; ")
     );
-    Report { rows, notes: Vec::new(), verdict: Verdict::Problem, reason }
+    Report { rows, notes: Vec::new(), verdict: Verdict::Problem, reason, permission: None }
 }
 
 fn judge_cluster(answers: &Answers) -> Report {
@@ -89,11 +89,12 @@ fn judge_cluster(answers: &Answers) -> Report {
         .flat_map(|it| [reload_note(it), issuer_note(it), algorithm_note(it), certificate_note(it)]);
     let notes: BTreeSet<String> = risks
         .chain(file_notes.flatten())
+        .chain(differences::notes(answers))
         .chain(login_notes(answers))
         .chain(refused_login_notes(answers, &rows))
         .chain(answers.values().flatten().filter_map(subscribers_note))
         .collect();
-    Report { rows, notes: notes.into_iter().collect(), verdict, reason }
+    Report { rows, notes: notes.into_iter().collect(), verdict, reason, permission: None }
 }
 
 /// Returns a note for each member that lacks a way to log in that another member offers.
@@ -173,7 +174,7 @@ fn certificate_note(answer: &Answer) -> Option<String> {
 
 /// Finds a member's reply by its ID. The listed address is tried first, but the member may have been reached at another
 /// one, for example through a forwarded port.
-fn answer_of<'a>(member: ListedMember<'_>, answers: &'a Answers) -> Option<&'a Answer> {
+pub(super) fn answer_of<'a>(member: ListedMember<'_>, answers: &'a Answers) -> Option<&'a Answer> {
     let mut candidates = answers.get(member.address).into_iter().chain(answers.values()).flatten();
     candidates.find(|answer| answer.field("member") == Some(member.id))
 }
@@ -257,13 +258,24 @@ fn self_reported_problem(answer: &Answer) -> Option<String> {
     } else if answer.number("disk_short") == Some(1) {
         Some("disk nearly full: delete keys, or enlarge it".to_owned())
     } else if full.is_some() && answer.number("used_memory") >= full {
-        Some("memory full: delete keys, or raise --max-memory".to_owned())
+        Some(format!("memory full: {}", advice_on_memory(answer)))
     } else if answer.number("maxclients_reached") == Some(1) {
         Some("too many clients: new ones are refused. Close some, or raise --max-clients".to_owned())
     } else if answer.number("certificate_refused") == Some(1) {
         Some("refused TLS files: correct them before any restart, which would cut it off. Its log says why".to_owned())
     } else {
         None
+    }
+}
+
+/// Says what fills the memory. Deleting keys does not free the tokens of `ONCE`.
+fn advice_on_memory(answer: &Answer) -> String {
+    let [used, tokens] = ["used_memory", "used_memory_tokens"].map(|name| answer.number(name).unwrap_or(0));
+    let tokens_take = format!("the tokens of ONCE take {tokens} of {used} bytes, each for up to five minutes");
+    match tokens {
+        0 => "delete keys, or raise --max-memory".to_owned(),
+        _ if tokens > used / 2 => format!("{tokens_take}. Send fewer, or raise --max-memory"),
+        _ => format!("delete keys, or raise --max-memory; {tokens_take}"),
     }
 }
 
@@ -348,6 +360,16 @@ mod tests {
         let changes = ["disk_short:1\ndisk_missing_bytes:7", "disk_out_of_inodes:1", "ready:0\ndisk_missing_bytes:9"];
         for (row, expected) in judge(&answers(changes)).rows.iter().zip(["free 7 bytes", "inodes", "free 9 bytes"]) {
             assert!(row.problem.as_ref().is_some_and(|problem| problem.contains(expected)), "{:?}", row.problem);
+        }
+    }
+
+    #[test]
+    fn full_memory_names_the_tokens_and_advises_to_delete_keys_only_if_those_take_more() {
+        for (tokens, names_tokens, names_keys) in [(0, false, true), (500, true, true), (501, true, false)] {
+            let fields = format!("maxmemory:1000\nused_memory:1000\nused_memory_tokens:{tokens}");
+            let problem = judge(&answers([&fields, "", ""])).rows.remove(0).problem.expect("it is full");
+            let named = ["tokens of ONCE", "delete keys"].map(|text| problem.contains(text));
+            assert_eq!(named, [names_tokens, names_keys], "{problem}");
         }
     }
 

@@ -7,19 +7,24 @@
 //! | `answer` | the reply of one server |
 //! | `previous` | completes the reply of a server of 0.11.0 |
 //! | `sides` | groups the servers by cluster, to detect a split brain |
+//! | `differences` | the notes on options that differ between the members, and on the format |
 //! | `judging` | makes the report from the answers, without I/O |
+//! | `stopping` | decides whether a member may be stopped |
 
 mod answer;
+mod differences;
 mod judging;
 mod polling;
 mod previous;
 mod sides;
+mod stopping;
 
 use serde::Serialize;
 
 use leasekv::text::printable;
 
-pub(crate) use polling::ask;
+pub(crate) use polling::{ask, ask_to_stop};
+pub(crate) use stopping::Candidate;
 
 /// The state of a cluster and of its members.
 #[derive(Debug, Serialize)]
@@ -31,6 +36,9 @@ pub(crate) struct Report {
     /// Risks that do not change the verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
+    /// With `--may-stop`, this decides the exit status.
+    #[serde(flatten)]
+    permission: Option<stopping::Permission>,
 }
 
 /// The overall state of the cluster. The discriminants are the tool's exit statuses.
@@ -71,7 +79,7 @@ struct Row {
 
 impl Report {
     pub(crate) fn exit_status(&self) -> u8 {
-        self.verdict as u8
+        self.permission.as_ref().map_or(self.verdict as u8, |it| u8::from(!it.may_stop))
     }
 
     pub(crate) fn table(&self) -> String {
@@ -91,7 +99,11 @@ impl Report {
             text.push('\n');
         }
         text.extend(self.notes.iter().map(|note| format!("note: {}\n", printable(note))));
-        format!("{text}{}: {}\n", <&str>::from(self.verdict), printable(&self.reason))
+        text += &format!("{}: {}\n", <&str>::from(self.verdict), printable(&self.reason));
+        if let Some(stopping::Permission { may_stop, reason }) = &self.permission {
+            text += &format!("{}: {}\n", if *may_stop { "may stop" } else { "must not stop" }, printable(reason));
+        }
+        text
     }
 
     pub(crate) fn json(&self) -> String {
@@ -106,8 +118,13 @@ mod tests {
     #[test]
     fn a_report_has_its_exit_status_and_escapes_what_servers_say() {
         let row = Row { address: "a:1".into(), lag_ms: Some(1_500), problem: Some("\"x\"".into()), ..Row::default() };
-        let mut report =
-            Report { rows: vec![row], notes: vec!["n".into()], verdict: Verdict::Problem, reason: "r".into() };
+        let mut report = Report {
+            rows: vec![row],
+            notes: vec!["n".into()],
+            verdict: Verdict::Problem,
+            reason: "r".into(),
+            permission: None,
+        };
         assert!(
             report
                 .table()
@@ -123,5 +140,10 @@ mod tests {
             report.exit_status()
         });
         assert_eq!(statuses, [0, 1, 3]);
+        for (may_stop, line, status) in [(true, "may stop: s\n", 0), (false, "must not stop: s\n", 1)] {
+            report.permission = Some(stopping::Permission { may_stop, reason: "s".into() });
+            assert!(report.table().ends_with(&format!("not serving: r\n{line}")) && report.exit_status() == status);
+            assert!(report.json().ends_with(&format!(",\"may_stop\":{may_stop},\"stop_reason\":\"s\"}}\n")));
+        }
     }
 }

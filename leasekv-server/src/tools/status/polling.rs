@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::answer::{Answer, Answers, Failure};
-use super::{Report, Verdict, judging, previous};
+use super::{Candidate, Report, Verdict, judging, previous, stopping};
 use crate::server::config::settings::Settings;
 use crate::server::outbound::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
 use crate::server::outbound::remote::{ErrorReply, NO_REPLY, RequestError, Server};
@@ -31,7 +31,27 @@ const QUICK_COMMIT_MS: u64 = 100;
 /// # Errors
 ///
 /// If all servers that reply refuse the request, as for a wrong password, or if no thread can be started.
-pub(crate) fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Report, String> {
+pub(crate) fn ask(at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Report, String> {
+    watch(at, None, settings, timeout)
+}
+
+/// Like [`ask`], but waits until `candidate` may be stopped.
+pub(crate) fn ask_to_stop(
+    mut at: Vec<String>,
+    candidate: &Candidate,
+    settings: &Settings,
+    timeout: Duration,
+) -> Result<Report, String> {
+    at.extend(candidate.addresses.first().cloned());
+    watch(at, Some(candidate), settings, timeout)
+}
+
+fn watch(
+    mut at: Vec<String>,
+    candidate: Option<&Candidate>,
+    settings: &Settings,
+    timeout: Duration,
+) -> Result<Report, String> {
     let began = Instant::now();
     let (sender, results) = sync_channel(MAX_ADDRESSES);
     let (mut answers, mut answered_at) = (Answers::new(), BTreeMap::new());
@@ -56,7 +76,8 @@ pub(crate) fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -
             }
         }
         let is_timed_out = began.elapsed() >= timeout;
-        if !is_timed_out && answered_at.len() < answers.len() && began.elapsed() < MAX_AGE {
+        let lacks_answers = answered_at.len() < answers.len() || at.iter().any(|it| !answers.contains_key(it));
+        if !is_timed_out && lacks_answers && began.elapsed() < MAX_AGE {
             continue;
         }
         if answers.values().all(Result::is_err)
@@ -64,6 +85,12 @@ pub(crate) fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -
                 answers.values().find(|result| matches!(result, Err(Failure::Refused { .. })))
         {
             return Err(reason.clone());
+        }
+        if let Some(permission) = candidate.map(|candidate| stopping::judge(candidate, &answers)) {
+            if permission.may_stop || is_timed_out {
+                return Ok(Report { permission: Some(permission), ..judging::judge(&answers) });
+            }
+            continue;
         }
         let wait_ms = answers.values().flatten().filter_map(|answer| answer.number("commit_wait_ms")).max();
         if let Some(report) = commits.conclude(judging::judge(&answers), wait_ms, began.elapsed(), is_timed_out) {
@@ -162,7 +189,8 @@ mod tests {
         let mut commits = SlowCommits::default();
         (0..).zip(waits_ms).find_map(|(second, wait_ms)| {
             let verdict = if wait_ms < judging::SLOW_COMMIT_MS { Verdict::Healthy } else { Verdict::Problem };
-            let report = Report { rows: Vec::new(), notes: Vec::new(), verdict, reason: String::new() };
+            let report =
+                Report { rows: Vec::new(), notes: Vec::new(), verdict, reason: String::new(), permission: None };
             let report = commits.conclude(report, Some(wait_ms), Duration::from_secs(second), second == 5)?;
             Some((second, report.verdict))
         })
@@ -186,8 +214,13 @@ mod tests {
         assert_eq!(conclusion([999, 0, 0, 0, 0, 0]), Some((1, Verdict::Healthy)));
         let mut commits = SlowCommits::default();
         let ends = [(0, 1_000), (1_999, 0), (2_000, 0)].map(|(ms, wait_ms)| {
-            let report =
-                Report { rows: Vec::new(), notes: Vec::new(), verdict: Verdict::Healthy, reason: String::new() };
+            let report = Report {
+                rows: Vec::new(),
+                notes: Vec::new(),
+                verdict: Verdict::Healthy,
+                reason: String::new(),
+                permission: None,
+            };
             commits.conclude(report, Some(wait_ms), Duration::from_millis(ms), false).is_some()
         });
         assert_eq!(ends, [false, false, true]);

@@ -1,5 +1,6 @@
 //! Tests of running and watching a server.
 
+mod config_reload;
 mod embedding;
 mod local_cluster;
 mod logging;
@@ -10,6 +11,8 @@ mod memory_release;
 pub(crate) mod monitoring;
 pub(crate) mod probes_and_signals;
 mod reference;
+mod rewriting;
 mod service;
 mod start_errors;
 mod status;
+mod troubleshooting;

@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
-use crate::client::{Client, Value, assert_matches};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, wait_until};
 
 /// Sends a signal to the server that `client` is connected to.
@@ -44,6 +45,52 @@ fn probes_may_send_head_and_queries() {
         assert!(response.ends_with(&format!("\r\n\r\n{body}")), "{response}");
     }
     assert!(http(address, "GET", "/metrics?x=1").contains("leasekv_keys 1"));
+}
+
+#[test]
+fn live_is_answered_during_a_long_script_whatever_else_waits_at_the_port() {
+    let address = free_addresses(1)[0];
+    let cluster = Cluster::start(1, &["--http", &address.to_string(), "--max-request-time", "1000"]);
+    let mut client = cluster.client(0);
+    client.submit(&["SET", "a", "1"]);
+    client.send(&request(&["EVAL", "while true do end", "0"])).expect("it is read");
+    let send = |head: &str| {
+        let mut socket = TcpStream::connect(address).expect("it listens");
+        socket.write_all(head.as_bytes()).expect("it is open");
+        socket
+    };
+    wait_until("the script runs", || {
+        let mut socket = send("GET /ready HTTP/1.1\r\n\r\n");
+        socket.set_read_timeout(Some(Duration::from_millis(300))).expect("a socket");
+        socket.read(&mut [0]).err()
+    });
+    let _others = Vec::from_iter(["", "GET /li", "GET /metrics HTTP/1.1\r\n\r\n"].repeat(12).into_iter().map(send));
+    assert!(http(address, "GET", "/live").starts_with("HTTP/1.1 200 "));
+}
+
+#[test]
+fn a_probe_may_close_its_sending_side_or_send_a_body() {
+    let address = free_addresses(1)[0];
+    let _cluster = Cluster::start(1, &["--http", &address.to_string()]);
+    for (target, body) in [("/live", 0), ("/metrics", 0), ("/live", 100_000), ("/metrics", 100_000)] {
+        let (mut socket, mut response) = (TcpStream::connect(address).expect("it listens"), String::new());
+        write!(socket, "GET {target} HTTP/1.1\r\n\r\n{}", "x".repeat(body)).expect("it is read");
+        socket.shutdown(Shutdown::Write).expect("it is open");
+        socket.read_to_string(&mut response).expect("a text");
+        assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with('\n'), "{target}: {response}");
+    }
+}
+
+#[test]
+fn client_list_counts_the_requests_and_bytes_of_each_client() {
+    let cluster = Cluster::start(1, &[]);
+    let (mut noisy, value) = (cluster.client(0), "x".repeat(1_000));
+    let requests = [&["CLIENT", "SETNAME", "noisy"][..], &["SET", "a", &value], &["GET", "a"], &["GET", "a"]];
+    requests.iter().for_each(|words| drop(noisy.submit(words)));
+    let (sent, received) = (requests.map(|words| request(words).len()).iter().sum::<usize>(), 2 * (5 + 1_009));
+    let list = cluster.client(0).submit(&["CLIENT", "LIST"]).text();
+    let line = list.lines().find(|line| line.contains(" name=noisy ")).expect("it is listed");
+    assert!(line.ends_with(&format!(" tot-net-in={sent} tot-net-out={received} tot-cmds=4")), "{line}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::child;
-use crate::client::request;
+use crate::client::{Value as Reply, request};
 use crate::cluster::{Cluster, MEMBERS_PASSWORD, STANDALONE, wait_until};
 use crate::operator::{member_command, run_with_status};
 use crate::proxy::Proxy;
@@ -18,7 +18,7 @@ use crate::proxy::Proxy;
 const PROBLEM: (&str, i32) = ("serving with a problem", 1);
 const NOT_SERVING: (&str, i32) = ("not serving", 3);
 
-fn status(options: &str) -> Command {
+pub(super) fn status(options: &str) -> Command {
     let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
     command.arg("status").args(options.split(' '));
     command
@@ -68,7 +68,7 @@ fn a_server_that_refuses_new_clients_has_a_problem() {
     let cluster = Cluster::start(1, &["--max-clients", "3"]);
     let admitted = || {
         let mut client = cluster.client(0);
-        (client.submit(&["SET", "a", "1"]) == crate::client::Value::ok()).then_some(client)
+        (client.submit(&["SET", "a", "1"]) == Reply::ok()).then_some(client)
     };
     let mut clients = Vec::from_iter((0..3).map(|_| wait_until("a client is admitted", admitted)));
     await_report(&cluster.running_addresses(), PROBLEM, &["too many clients: "]);
@@ -147,6 +147,41 @@ fn the_config_file_of_a_stopped_member_leads_to_the_others_with_tls() {
         let output = status(&format!("--config {config} --timeout 2")).output().expect("it runs");
         output.stdout.ends_with(b"look at 0001\n").then_some(())
     });
+}
+
+#[test]
+fn a_member_may_stop_while_the_others_are_a_majority_even_if_memory_is_full() {
+    let mut cluster = Cluster::with_data(3, &["--max-memory", "100kb"]);
+    let mut keys = (0..).map(|number| format!("key{number}"));
+    while cluster.submit_with_retries(&["SET", &keys.next().expect("a key"), &"x".repeat(500)]) == Reply::ok() {}
+    let at = cluster.running_addresses();
+    await_report(&at, PROBLEM, &["memory full: "; 3]);
+    for position in 0..3 {
+        let text = run_with_status(patient(&cluster, position).arg("--may-stop"), 0);
+        assert!(text.lines().last().expect("an answer").starts_with("may stop: without member 000"), "{text}");
+    }
+    cluster.kill(2);
+    let [running, stopped] = [0, 2].map(|position| cluster.address(position));
+    let text = run_with_status(&mut status(&format!("--may-stop {running} --at {at} --timeout 1")), 1);
+    assert!(text.contains("\nmust not stop: "), "{text}");
+    let text = run_with_status(&mut status(&format!("--at {running} --timeout 60 --json --may-stop {stopped}")), 0);
+    assert_eq!(serde_json::from_str::<Value>(&text).expect("JSON")["may_stop"], true);
+    for (options, problem) in [("--may-stop", "say which one"), ("--may-stop here", "expected a member's ID")] {
+        assert!(run_with_status(&mut status(&format!("--at {at} {options}")), 2).contains(problem), "{options}");
+    }
+}
+
+#[test]
+fn options_that_differ_and_a_held_format_have_notes() {
+    let mut cluster = Cluster::with_data(2, &["--hold-version", "--max-memory", "10mb"]);
+    cluster.terminate(1);
+    cluster.set_options(&["--max-memory", "1mb", "--reads", "lease", "--refuse-flush"]);
+    cluster.restart(1);
+    let text = run_with_status(&mut patient(&cluster, 0), 0);
+    for note in ["--max-memory differs", "--reads differs", "--refuse-flush differs", "the format upgrade to"] {
+        assert!(text.contains(&format!("\nnote: {note}")), "{note}: {text}");
+    }
+    assert_eq!(text.matches("\nnote: ").count(), 4, "{text}");
 }
 
 #[test]

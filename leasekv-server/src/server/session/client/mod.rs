@@ -67,6 +67,14 @@ pub(super) fn no_room(max_buffer_bytes: usize) -> Error {
     Error::new(format!("{NO_ROOM}: the limit is {max_buffer_bytes} bytes"))
 }
 
+/// What a client has sent and received since it connected, for `CLIENT LIST`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    pub commands: u64,
+    pub input_bytes: u64,
+    pub output_bytes: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Client {
     /// The parser for the requests. It keeps the state of an incomplete request.
@@ -165,6 +173,7 @@ pub(crate) struct Client {
     /// The number of bytes that were written to the socket during a burst of pushed messages, ahead of the event loop's
     /// regular flush. The next flush counts these bytes as sent, and resets the field.
     pub(crate) sent_early: usize,
+    pub(crate) totals: Totals,
     /// Set once the client has closed its sending side.
     pub(crate) half_closed: Option<HalfClose>,
     /// When output was last written to the socket.
@@ -357,6 +366,7 @@ impl Client {
             closing_reason: None,
             closes_at: None,
             sent_early: 0,
+            totals: Totals::default(),
             half_closed: None,
             sent_at: Time::ZERO,
             backlog: Backlog::default(),

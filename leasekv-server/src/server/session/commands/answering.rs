@@ -23,6 +23,7 @@ pub(crate) fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &
             sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))
         }
         Op::SentinelGetmasteraddrbyname if sentinel::must_close(args[2], caller.client, shared) => return true,
+        Op::Bgrewriteaof => rewrite_log(shared).map(|text| caller.reply(|reply| reply.simple(text))),
         Op::LeasekvMember => members::run(&mut caller, args, shared),
         Op::LeasekvDump => export::run(&mut caller, args, shared),
         Op::Wait | Op::Waitaof => wait::begin(caller.client, spec, args, shared, now),
@@ -168,7 +169,7 @@ pub(super) fn answer(
         | Op::Acl | Op::Client | Op::Cluster | Op::Config | Op::Container | Op::Function | Op::Pubsub | Op::Script
         | Op::Sentinel | Op::Slowlog
         // `run` answers the following ones.
-        | Op::LeasekvDump | Op::LeasekvMember | Op::SentinelFailover
+        | Op::Bgrewriteaof | Op::LeasekvDump | Op::LeasekvMember | Op::SentinelFailover
         // The following ones are submitted to the member.
         | Op::Exec | Op::Watch | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad
         | handler_ops!() | read_ops!() | write_ops!() | internal_ops!() => {
@@ -199,6 +200,25 @@ fn for_master(caller: &mut Caller<'_>, name: &[u8], write: impl FnOnce(&mut Repl
 
 fn is_on_or_off(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off")
+}
+
+/// Runs `BGREWRITEAOF`, and returns its reply. It concerns only this member's disk.
+fn rewrite_log(shared: &mut Shared) -> Result<&'static str, Error> {
+    let keyspace_bytes = shared.keyspace().bytes();
+    let directory = &mut shared.node.directory;
+    if directory.is_rewriting() {
+        return Err(Error::constant("ERR Background append only file rewriting already in progress"));
+    }
+    // A snapshot in progress takes space that it will free again.
+    let must_wait = directory.is_compacting();
+    if directory.has_lost_files() || !must_wait && !directory.space.fits_snapshot(keyspace_bytes) {
+        return Err(Error::constant("ERR this member cannot store a snapshot now; `leasekv-server status` says why"));
+    }
+    directory.request_rewrite();
+    Ok(match must_wait {
+        true => "Background append only file rewriting scheduled",
+        false => "Background append only file rewriting started",
+    })
 }
 
 /// Validates the options of `SHUTDOWN`. `SAVE`, `NOSAVE`, `NOW` and `FORCE` are accepted but ignored, because the data

@@ -30,7 +30,7 @@ pub(super) fn note_request(caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], sha
 fn topic(spec: &Spec, args: &[&[u8]]) -> Option<Topic> {
     Some(match spec.op {
         Op::Flushall | Op::Flushdb => Topic::Flushes,
-        Op::ConfigSet | Op::ConfigResetstat => Topic::Settings,
+        Op::Bgrewriteaof | Op::ConfigSet | Op::ConfigResetstat => Topic::Settings,
         Op::FunctionFlush | Op::ScriptFlush | Op::FunctionLoad | Op::FunctionDelete => Topic::Functions,
         Op::Shutdown | Op::SentinelFailover => Topic::Members,
         Op::LeasekvMember if changes_members(args[1]) => Topic::Members,

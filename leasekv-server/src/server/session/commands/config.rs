@@ -112,6 +112,10 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
                 continue;
             }
             Some((_, present)) if present.as_bytes() == *value => continue,
+            Some(("maxmemory", _)) => {
+                "ERR CONFIG SET failed (possibly related to argument '%') - can't set immutable config; change max-memory \
+                 in the config file of each server, and send it SIGHUP"
+            }
             Some(_) => "ERR CONFIG SET failed (possibly related to argument '%') - can't set immutable config",
             None => "ERR Unknown option or number of arguments for CONFIG SET - '%'",
         };

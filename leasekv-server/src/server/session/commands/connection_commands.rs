@@ -13,8 +13,8 @@ use std::net::SocketAddr;
 use super::caller::{Caller, text};
 use super::{databases, standalone, tracking, users};
 use crate::redis::{Error, Protocol, REDIS_VERSION};
-use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::Subscriptions;
+use crate::server::session::client::{Client, Totals};
 use crate::server::session::connections::{BufferUsage, Connections};
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
@@ -246,13 +246,14 @@ fn line(
     let local = client.local_address.map(|address| address.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
     let (BufferUsage { requests, replies, .. }, user) = (held, client.user_name());
+    let Totals { commands, input_bytes, output_bytes } = client.totals;
     let (queued, queued_bytes) =
         client.transaction.as_ref().map_or((-1, 0), |open| (open.count().cast_signed(), open.bytes()));
     format!(
         "id={id} addr={from} laddr={local} fd={slot} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} \
          ssub={} multi={queued} qbuf={requests} qbuf-free=0 argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 \
          obl=0 oll=0 omem={replies} tot-mem={} events=r cmd={command} user={user} redir={redirect} resp={protocol} \
-         lib-name={library} lib-ver={version}\n",
+         lib-name={library} lib-ver={version} tot-net-in={input_bytes} tot-net-out={output_bytes} tot-cmds={commands}\n",
         client.database,
         channels.len(),
         patterns.len(),

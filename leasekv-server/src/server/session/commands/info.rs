@@ -150,7 +150,7 @@ fn persistence(shared: &Shared, to: &mut Lines) {
     to.add("async_loading", 0);
     to.add("rdb_bgsave_in_progress", 0);
     to.add("aof_enabled", 1);
-    to.add("aof_rewrite_in_progress", u8::from(directory.is_compacting()));
+    to.add("aof_rewrite_in_progress", u8::from(directory.is_compacting() || directory.is_rewriting()));
     to.add("aof_rewrite_scheduled", 0);
     // These are always `ok`, because the process exits if a disk write fails.
     to.add("rdb_last_bgsave_status", "ok");
@@ -163,12 +163,14 @@ fn persistence(shared: &Shared, to: &mut Lines) {
     to.add("disk_short", u8::from(directory.is_low_on_space));
     to.add("disk_missing_bytes", directory.space.missing_bytes());
     to.add("disk_out_of_inodes", u8::from(directory.space.is_out_of_inodes()));
+    to.add("data_files_lost", u8::from(directory.has_lost_files()));
     to.add("history_seconds", directory.space.history().reach(machine::unix_time()).as_secs());
     to.add("history_bytes", directory.space.history().bytes);
     to.add("data_format", member.disk_format());
     to.add("latest_data_format", LATEST_FORMAT);
     to.add("log_version", member.version());
     to.add("latest_log_version", LATEST_VERSION);
+    to.add("hold_version", u8::from(shared.settings.holds_version));
 }
 
 fn stats(shared: &Shared, to: &mut Lines) {
@@ -351,6 +353,12 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         if shared.metrics.has_refused_certificate {
             to.add("certificate_refused", 1);
         }
+        // `status` compares these between the members.
+        let settings = &shared.settings;
+        to.add("refuse_flush", if shared.keyspace().refuses_flushes() { "yes" } else { "no" });
+        to.add("max_request", settings.max_request_bytes);
+        to.add("max_request_time", settings.max_request_time.as_secs_f64());
+        to.add("max_outcome", settings.max_outcome_bytes);
         to.add("has_users", u8::from(shared.connections.users.is_some()));
         if shared.settings.listen_standalone.is_some() {
             to.add("has_standalone_password", u8::from(!shared.settings.standalone_passwords.is_empty()));

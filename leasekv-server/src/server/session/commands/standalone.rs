@@ -33,7 +33,7 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
         return Ok(spec);
     }
     match spec.op {
-        Op::Shutdown | Op::LeasekvDump | Op::LeasekvMember => Err(FOR_OPERATORS),
+        Op::Bgrewriteaof | Op::Shutdown | Op::LeasekvDump | Op::LeasekvMember => Err(FOR_OPERATORS),
         Op::Readonly | Op::Readwrite | Op::Asking => Err(NO_CLUSTER),
         _ if spec.name.starts_with("cluster") => Err(NO_CLUSTER),
         _ if spec.name.starts_with("sentinel") => Err(Error::unknown_command(args)),

@@ -194,7 +194,7 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             Op::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
             // These commands change how replies are encoded, have no single reply, or act on the server or the cluster.
             Op::Hello | Op::Shutdown | Op::SentinelFailover | Op::LeasekvDump | Op::LeasekvMember => Err(NOT_ALLOWED),
-            Op::ClientReply | Op::Monitor => Err(NOT_ALLOWED),
+            Op::Bgrewriteaof | Op::ClientReply | Op::Monitor => Err(NOT_ALLOWED),
             op if channels::changes_subscriptions(op) => Err(NOT_ALLOWED),
             // Most other commands, such as `INFO`, are run by the server at `EXEC`, and replaced by their replies.
             _ => Ok(()),
