@@ -162,11 +162,6 @@ impl Channels {
         self.receivers_of(kind, channel).count() + self.count_elsewhere(&kind.topic(channel)) + by_pattern
     }
 
-    /// Returns the subscribers of an ordinary channel: see [`receivers_of`](Self::receivers_of).
-    pub(crate) fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
-        self.receivers_of(ChannelKind::Ordinary, channel)
-    }
-
     /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
     /// with `PSUBSCRIBE`.
     pub(crate) fn receivers_of(&self, kind: ChannelKind, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {

@@ -333,6 +333,7 @@ impl Inbox {
                 tracked: Vec::new(),
                 requesters: BTreeMap::new(),
                 closed: BTreeMap::new(),
+                given_up: BTreeSet::new(),
                 dropped: BTreeSet::new(),
             };
             parcel.next.number += 1;

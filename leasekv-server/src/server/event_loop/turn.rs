@@ -128,8 +128,16 @@ impl Server {
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
         let housekeeping = Housekeeping::new(node.now());
         let (budget, unsent_bytes) = (ClientBudget::UNLIMITED, UnsentBytes::USUAL);
-        let mut shared =
-            Shared { settings, max_memory, node, metrics, connections, budget, unsent_bytes, is_shutdown_requested: false };
+        let mut shared = Shared {
+            settings,
+            max_memory,
+            node,
+            metrics,
+            connections,
+            budget,
+            unsent_bytes,
+            is_shutdown_requested: false,
+        };
         let reloaders = Reloaders::new(tls.clone(), users.as_ref(), Arc::clone(&links));
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;

@@ -445,7 +445,7 @@ mod tests {
             threads.spawn(|| tracking.collect(dialer, destination.timeout));
             let _stop = tracking.stopper();
             let activity = prepare(&mut source, &tracking)?;
-            let mut writer = Writer::begin(&destination, origin.name(), &origin.selection, None, &report)?;
+            let mut writer = Writer::begin(&destination, origin.name(), &origin.selection, false, &report)?;
             let mirror = Mirror::new((&mut source, activity), &mut writer, &tracking, &report);
             work(&mut Follower { mirror, pace: Pace::default(), libraries: &mut Libraries::default() }, &sides)
         });

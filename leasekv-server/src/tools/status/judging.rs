@@ -21,7 +21,7 @@
 use std::collections::BTreeSet;
 
 use super::answer::{Answer, Answers, Failure, ListedMember};
-use super::{Report, Row, Verdict, differences, sides};
+use super::{Report, Row, Verdict, differences, memory, sides};
 use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::server::process::bootstrap_risk;
 use crate::server::storage::disk_space;
@@ -90,6 +90,7 @@ fn judge_cluster(answers: &Answers) -> Report {
     let notes: BTreeSet<String> = risks
         .chain(file_notes.flatten())
         .chain(differences::notes(answers))
+        .chain(memory::notes(answers))
         .chain(login_notes(answers))
         .chain(refused_login_notes(answers, &rows))
         .chain(answers.values().flatten().filter_map(subscribers_note))

@@ -8,12 +8,14 @@
 //! | `previous` | completes the reply of a server of 0.11.0 |
 //! | `sides` | groups the servers by cluster, to detect a split brain |
 //! | `differences` | the notes on options that differ between the members, and on the format |
+//! | `memory` | the notes on the memory limits of the processes |
 //! | `judging` | makes the report from the answers, without I/O |
 //! | `stopping` | decides whether a member may be stopped |
 
 mod answer;
 mod differences;
 mod judging;
+mod memory;
 mod polling;
 mod previous;
 mod sides;

@@ -71,7 +71,7 @@ fn a_rewrite_under_load_erases_the_value_and_loses_no_write() {
 
 #[test]
 fn replies_that_were_forwarded_to_a_follower_are_erased_too() {
-    let mut cluster = Cluster::with_data(3, &["--keep-history", "0", STANDALONE]);
+    let cluster = Cluster::with_data(3, &["--keep-history", "0", STANDALONE]);
     let mut client = cluster.standalone_client((cluster.leader() + 1) % 3);
     for request in [
         &["RPUSH", "list", SECRET, SECRET][..],

@@ -16,6 +16,7 @@ use crate::member::peers::handshake::Refusal;
 use crate::member::peers::split_brain::{ServingState, Stop, UNCHECKED_FIELD};
 use crate::redis::REDIS_VERSION;
 use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::redis::request_limits::Threshold;
 use crate::server::config::password::Position;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
@@ -142,6 +143,14 @@ fn memory(shared: &Shared, to: &mut Lines) {
     to.add_bytes("maxmemory", shared.settings.max_memory.unwrap_or(0) as u64);
     to.add("maxmemory_policy", "noeviction");
     to.add("mem_clients_normal", shared.connections.buffer_usage.bytes());
+    if let Some(process) = shared.keyspace().process().filter(|it| it.limit() < usize::MAX) {
+        to.add("memory_limit", process.limit());
+        to.add("memory_room", (process.room(0, false) - Threshold::Adding.floor(&**process)).max(0));
+    }
+    let aborted = Vec::from_iter(shared.member().aborted_transfers().map(|(id, limit)| format!("{id}={limit}")));
+    if !aborted.is_empty() {
+        to.add("aborted_transfers", aborted.join(","));
+    }
 }
 
 fn persistence(shared: &Shared, to: &mut Lines) {
