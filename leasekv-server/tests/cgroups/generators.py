@@ -215,7 +215,7 @@ LATENCY.DOCTOR LATENCY.LATEST LATENCY.RESET SENTINEL.MASTERS SLOWLOG.LEN SLOWLOG
 ACL.HELP CLIENT.HELP CLUSTER.HELP COMMAND.HELP CONFIG.HELP FUNCTION.HELP LATENCY.HELP MEMORY.HELP OBJECT.HELP:
 PUBSUB.HELP SCRIPT.HELP SENTINEL.HELP SLOWLOG.HELP XGROUP.HELP XINFO.HELP:
 """
-# These would remove the witness's keys or end a member, so the random load has steps of its own for them.
+# These would remove the writer's keys or end a member, so the random load has steps of its own for them.
 SPECIAL = {"FLUSHALL", "SHUTDOWN"}
 # Each takes ARGV[1] rounds with the value ARGV[2].
 READING_SCRIPTS = [

@@ -44,7 +44,7 @@ def play(program: Path, parent: Group, is_verbose: bool, case: tuple[str, int]) 
         trial = Trial(program, seed, directory, group, cleanup, is_verbose)
         try:
             SCENARIOS[name](trial)
-            if not trial.witness.is_stopped.is_set():
+            if not trial.writer.is_stopped.is_set():
                 trial.check()
         except Violation as violation:
             # A death explains whatever else has gone wrong.

@@ -11,7 +11,7 @@ from pathlib import Path
 from confined import Confined, advised_max_memory
 from crowd import Crowd
 from groups import MIB, Group
-from witness import Witness
+from writer import SteadyWriter
 
 # From this limit on, the manual promises that no member is killed.
 LIMIT = 512 * MIB
@@ -28,7 +28,7 @@ class Trial:
     is_verbose: bool
     cluster: Confined = field(init=False)
     crowd: Crowd = field(init=False)
-    witness: Witness = field(init=False)
+    writer: SteadyWriter = field(init=False)
     notes: list[str] = field(default_factory=list)
     began: float = field(default_factory=time.monotonic)
 
@@ -46,8 +46,8 @@ class Trial:
         self.cluster = Confined(self.program, self.directory / "members", groups, options)
         self.cleanup.callback(self.cluster.close)
         self.cluster.found(len(groups))
-        self.crowd, self.witness = Crowd(self.cluster), Witness(self.cluster)
-        self.cleanup.callback(self.witness.stop)
+        self.crowd, self.writer = Crowd(self.cluster), SteadyWriter(self.cluster)
+        self.cleanup.callback(self.writer.stop)
         return self.cluster, self.crowd
 
     def settle(self) -> None:
@@ -63,5 +63,5 @@ class Trial:
         """Checks that service returns, and that all members have the acknowledged writes."""
         self.note("all members must serve, and have the acknowledged writes")
         self.settle()
-        self.witness.check()
+        self.writer.check()
         self.cluster.check_alive()

@@ -17,7 +17,7 @@ DATABASE = 15
 NUMBERS = range(5000)
 
 
-class Witness:
+class SteadyWriter:
     """It adds numbers to one set. It also removes them from another, because that works in a full store too."""
 
     def __init__(self, cluster: Confined) -> None:
@@ -64,7 +64,7 @@ class Witness:
     def check(self) -> None:
         self.stop()
         for server in self.cluster.servers:
-            added, remaining = self.cluster.wait_for(f"the witness's keys at {server}", partial(self.read, server))
+            added, remaining = self.cluster.wait_for(f"the writer's keys at {server}", partial(self.read, server))
             lost = self.added.difference(added) | self.removed.intersection(remaining) | {"last"}.difference(remaining)
             if lost:
                 raise Violation(f"{server} lacks {len(lost)} acknowledged writes, such as that of {min(lost)}")
