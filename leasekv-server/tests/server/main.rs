@@ -15,4 +15,7 @@ mod replication;
 mod rules;
 mod security;
 
-use support::{addresses, certificates, client, cluster, operator, pauses, pods, proxy, random_commands, stalls, ways};
+use support::{
+    addresses, certificates, client, cluster, operator, pauses, pods, proxy, random_commands, random_writes, stalls,
+    ways,
+};

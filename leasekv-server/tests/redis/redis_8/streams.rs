@@ -10,11 +10,12 @@ pub(super) const FAMILY: Family = Family {
     name: "streams",
     command: |rng| {
         let templates = match rng.random_range(0..10) {
-            0 => return ["eval", REFILL, "1", "a"].map(Vec::from).into(),
+            0 => return ["eval", REFILL, "1", "a", &rng.random_range(1..=5).to_string()].map(Vec::from).into(),
             1 => FILLING,
             _ => TEMPLATES,
         };
         let templates = templates.replace('J', "0-1|0-2|0-3|0-4|0-5").replace('D', "keepref|delref|acked|acked");
+        let templates = templates.replace('G', "g|g|g|g|h|h|i|j|k");
         let command = types::command(&templates.replace('A', "a|a|a|a|a|a|a|a|a|b"), rng);
         // The error for a missing or surplus ID has changed after Redis 7.0.
         let streams = command.iter().position(|word| word == b"streams");
@@ -26,16 +27,21 @@ pub(super) const FAMILY: Family = Family {
         "xpending a g",
         "xpending a g - + 99",
         "xpending a h - + 99",
+        "xpending a i - + 99",
+        "xpending a j - + 99",
+        "xpending a k - + 99",
         "xpending b g - + 99",
     ],
     blank,
     described: "xackdel xdelex xnack",
 };
 
-/// Creates a stream of five entries. Four are pending in the group `g`, and two in `h`.
+/// Creates a stream of five entries, with as many groups as its argument says. Four entries are pending in the group `g`, and
+/// two in `h`. Each later group has read four, and has acknowledged the first ones.
 const REFILL: &str = "local r = redis.call r('del', 'a') for i = 1, 5 do r('xadd', 'a', '0-*', 'f', 'v') end \
-    for i, g in ipairs{'h', 'g'} do r('xgroup', 'create', 'a', g, 0) \
-    r('xreadgroup', 'group', g, 'u', 'count', 2 * i, 'streams', 'a', '>') end";
+    for i = 1, ARGV[1] do local g = ('ghijk'):sub(i, i) r('xgroup', 'create', 'a', g, 0) \
+    r('xreadgroup', 'group', g, 'u', 'count', i == 2 and 2 or 4, 'streams', 'a', '>') \
+    for n = 3, i do r('xack', 'a', g, '0-' .. n - 2) end end";
 
 const FILLING: &str = "xadd A 0-* f v, xadd A 0-* f v, xgroup create A G 0 mkstream, \
     xreadgroup group G U count 2 streams A >";

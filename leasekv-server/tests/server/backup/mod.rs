@@ -9,6 +9,7 @@ mod import {
 
 mod dump_and_restore;
 pub(crate) mod dump_at;
+mod every_write;
 mod field_ttls;
 mod flush_entries;
 mod history;

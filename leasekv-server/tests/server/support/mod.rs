@@ -9,6 +9,7 @@ pub(crate) mod pauses;
 pub(crate) mod pods;
 pub(crate) mod proxy;
 pub(crate) mod random_commands;
+pub(crate) mod random_writes;
 mod slow_syncs;
 pub(crate) mod stalls;
 #[cfg(target_os = "linux")]
