@@ -122,9 +122,9 @@ fn served_with_the_push(prepare: impl FnOnce(&mut Member)) -> usize {
 
 #[test]
 fn serving_stops_at_the_limits_for_replies_and_for_the_log() {
-    // Each pop has a reply of 21 bytes, and logs 14.
+    // Each pop has a reply of 21 bytes, and logs 14 after a mark of 34.
     assert_eq!([42, 43].map(|max| served_with_the_push(|it| it.core.options.max_gathered_bytes = max)), [2, 3]);
-    assert_eq!([28, 29].map(|max| served_with_the_push(|it| it.core.options.entry_bytes = max)), [2, 3]);
+    assert_eq!([96, 97].map(|max| served_with_the_push(|it| it.core.options.entry_bytes = max)), [2, 3]);
 }
 
 #[test]

@@ -189,7 +189,7 @@ fn is_newer_than_legacy(spec: &Spec) -> bool {
         FunctionFlush => false,
         Acl | AclCat | AclDryrun | AclUsers | AclWhoami => true,
         ClientCaching | ClientGetredir | ClientKill | ClientReply | ClientTracking | ClientTrackinginfo => true,
-        Help | Latency | LeasekvDump | LeasekvMember | Monitor | Wait | Waitaof => true,
+        Bgrewriteaof | Help | Latency | LeasekvDump | LeasekvMember | Monitor | Wait | Waitaof => true,
         PubsubShardchannels | PubsubShardnumsub | Ssubscribe | Sunsubscribe => true,
         Slowlog | SlowlogGet | SlowlogLen | SlowlogReset => true,
         _ => !spec.predates_trials(),

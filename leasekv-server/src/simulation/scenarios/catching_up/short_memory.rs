@@ -71,6 +71,7 @@ fn a_follower_frees_its_keys_only_if_its_room_is_short_and_serves_none_meanwhile
     assert_eq!(run.catch_up(follower), 1);
     assert_eq!(run.read_at(follower), ":10000");
 
+    let mut run = Run::new(3, MANY_KEYS);
     run.reboot(follower, 3 * GROWTH);
     run.set_room(follower, LIMIT / 8);
     run.await_half_of_a_snapshot();
@@ -81,6 +82,8 @@ fn a_follower_frees_its_keys_only_if_its_room_is_short_and_serves_none_meanwhile
 fn a_follower_that_crashes_with_freed_keys_has_them_again() {
     let mut run = Run::new(3, MANY_KEYS);
     let follower = run.follower(1);
+    // A start applies only the entries that the disk knows to be committed.
+    run.write_for(SECOND);
     run.free_keys_of(follower);
     let applied = run.world.cluster.applied(follower);
     run.world.cluster.crash(follower);
