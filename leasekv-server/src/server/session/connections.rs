@@ -322,7 +322,7 @@ impl Connections {
         self.buffer_usage.promised = self.buffer_usage.promised - before.promised + now.promised;
         connection.measured_usage = now;
         if let Some(Client { subscriptions, .. }) = connection.client_mut() {
-            subscriptions.counted_bytes = subscriptions.bytes;
+            subscriptions.counted_bytes = now.requests;
         }
         let index = Self::index_of(connection.id);
         self.table[index] = Some(connection);

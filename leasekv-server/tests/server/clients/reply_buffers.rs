@@ -119,6 +119,6 @@ fn subscribers_that_do_not_read_go_with_few_lines_in_the_log() {
     let (_deaf, mut publisher) = (subscribers(&cluster, 25), cluster.leader_client());
     publisher.submit(&["EVAL", "redis.call('PUBLISH', 'news', ('x'):rep(15000000))", "0"]);
     cluster.await_log(0, "further connections that were closed: 15;");
-    assert_eq!(cluster.log(0).matches("--max-buffers of 1048576").count(), 11);
+    assert_eq!(cluster.log(0).matches("limit of 1048576 (--max-buffers").count(), 11);
     assert_eq!(publisher.submit(&["PUBLISH", "news", "x"]), Value::Integer(0));
 }

@@ -92,7 +92,7 @@ fn assert_no_second_cluster_is_founded(mut cluster: Cluster) {
     let probes = cluster.restart_two_with_probes();
     await_readiness(&probes, 503, &format!("they are empty: {} cannot be reached", cluster.address(2)));
     cluster.restart(2);
-    await_readiness(&probes, 503, "member recover");
+    await_readiness(&probes, 503, &format!("waits to join the cluster at {}", cluster.address(2)));
     for position in 0..2 {
         assert_matches!(cluster.client(position).submit(&LOCK), Value::Error(_));
         assert!(!cluster.data_dir(position).join("header").exists());

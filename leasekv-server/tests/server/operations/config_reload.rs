@@ -39,7 +39,7 @@ fn max_memory(cluster: &Cluster) -> String {
 #[test]
 fn full_memory_is_cured_without_a_restart() {
     let (cluster, file) = start(3, "max-memory = 100kb\n", &[]);
-    let (mut client, value) = (cluster.leader_client(), "x".repeat(60_000));
+    let (mut client, value) = (cluster.leader_client(), "x".repeat(110_000));
     assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
     client.submit(&["SET", "b", &value]).assert_starts_with("OOM ");
     client

@@ -346,7 +346,7 @@ fn a_follower_that_has_missed_a_rewrite_of_all_keys_frees_its_own_and_returns() 
     cluster.await_log(follower, "freeing this member's keys");
     assert_healthy(&cluster);
     let mut reader = cluster.standalone_client(follower);
-    assert_eq!(reader.submit_line("DBSIZE"), Value::Integer(12_000));
+    assert_eq!(reader.submit_line("KEYS k*").into_list().len(), 12_000);
     assert_eq!(reader.submit_line("GETRANGE k0-0 0 2"), Value::bulk("bbb"));
 }
 

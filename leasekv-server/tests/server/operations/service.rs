@@ -110,7 +110,7 @@ fn only_a_start_that_may_still_succeed_asks_for_another_attempt() {
         ("--config quoted", 2, "expected lease or quorum"),
         ("--config later", 75, "--config later"),
         ("--data d --tls-cert later --tls-key later", 75, "later"),
-        ("--data d --password-file later", 75, "--password-file later"),
+        ("--data d --password-file ./later", 75, "--password-file ./later"),
         ("--data file/d", 75, "file/d"),
     ] {
         let mut command = server(directory.path(), &format!("--listen 127.0.0.1:0 {options}"));
@@ -122,8 +122,8 @@ fn only_a_start_that_may_still_succeed_asks_for_another_attempt() {
 }
 
 #[test]
-fn only_a_member_with_peers_warns_of_a_memory_limit_below_the_manuals_figure_and_it_runs() {
-    for (members, limit_mib, warnings) in [(2, 1_891, 1), (2, 1_892, 0), (1, 1_891, 0)] {
+fn only_a_member_with_peers_warns_of_a_memory_limit_below_twice_max_memory_and_it_runs() {
+    for (members, limit_mib, warnings) in [(2, 1_023, 1), (2, 1_024, 0), (1, 1_023, 0)] {
         let mut cluster = Cluster::start(members, &["--max-memory", "512mb"]);
         cluster.kill(0);
         let count = |cluster: &Cluster| cluster.log(0).matches("raise the limit to 1892 MiB").count();

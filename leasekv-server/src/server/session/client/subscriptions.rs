@@ -17,7 +17,7 @@ pub(crate) struct Subscriptions {
     pub shard_channels: BTreeSet<Arc<[u8]>>,
     /// The approximate memory for all these names, in bytes.
     pub bytes: usize,
-    /// The part of `bytes` that the total of all connections includes.
+    /// This client's part in the total of all clients' requests and subscriptions, as last measured.
     pub counted_bytes: usize,
 }
 

@@ -88,9 +88,9 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
                  memory together (--max-buffers)"
             )));
         }
-        // The total is from before this client's present pipeline.
+        // The total is from before this client's present pipeline, and includes this request, which is about to be freed.
         let usage = shared.connections.buffer_usage;
-        let total = usage.requests + bytes.saturating_sub(*counted_bytes) + added;
+        let total = usage.requests.saturating_sub(*counted_bytes) + *bytes + added;
         if added > 0 && total > limit.min(shared.budget.for_requests(usage)) {
             return Err(Error::constant("OOM the server has no memory left for more subscriptions"));
         }
@@ -246,7 +246,7 @@ impl PushBudget {
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
             false if self.used > self.max_bytes && own > self.fair_share => {
-                format!("all clients together exceed --max-buffers, or the memory left, of {}", self.max_bytes)
+                format!("all clients together exceed their limit of {} (--max-buffers, or the memory left)", self.max_bytes)
             }
             false => return None,
         };
