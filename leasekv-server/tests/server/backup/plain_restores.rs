@@ -1,7 +1,5 @@
 //! A restore without options, while applications write: each acknowledged write is there, or its key is named.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use super::import::contents::{repeat, send};
 use super::import::programs::{Running, run};
 use super::import_while_in_use::{file_of, file_with, restore, strings};
@@ -85,7 +83,6 @@ fn each_rerun_keeps_what_clients_have_written_and_the_last_one_names_all_kept_ke
 
 #[test]
 fn kept_keys_are_named_although_the_replies_are_lost() {
-    static IS_LOSSY: AtomicBool = AtomicBool::new(false);
     let many = Vec::from_iter((0..1_100).map(|key| format!("SET k{key} old"))).join(";");
     let file = file_of(&format!("SET first 1;{};{many};SELECT 2;SET last old", ballast()));
     for has_clients in [false, true] {
@@ -93,18 +90,17 @@ fn kept_keys_are_named_although_the_replies_are_lost() {
         let (proxy, mut client) = (Proxy::start(cluster.address(0)), cluster.client(0));
         // The import takes this for a failover, and finds afterwards that its transaction has run.
         proxy.change_replies(|reply| {
-            let is_lost = IS_LOSSY.load(Ordering::Relaxed) && reply.contains("+QUEUED");
-            is_lost.then(|| reply.replacen("+QUEUED", "-CLUSTERDOWN no leader", 1))
+            // Only a transaction with many keys has such results.
+            let is_lost = reply.contains(&"+OK\r\n".repeat(20)) || reply.contains(&"$-1\r\n".repeat(20));
+            is_lost.then(|| "-CLUSTERDOWN no leader\r\n".to_owned())
         });
         let running = held(&file, &proxy, &mut client);
         if has_clients {
             repeat(&mut client, 1_050, "r('SET', 'k' .. i, 'new')");
             send(&mut client, "SELECT 2; SET last new");
         }
-        IS_LOSSY.store(true, Ordering::Relaxed);
         proxy.throttle(0);
         let said = running.expect(has_clients.into(), &["before an interruption"]);
-        IS_LOSSY.store(false, Ordering::Relaxed);
         assert_eq!(said.matches("kept: \"").count(), if has_clients { 1_051 } else { 0 }, "{said}");
         assert_eq!(strings(&mut client, 2), if has_clients { "last=new" } else { "last=old" });
     }

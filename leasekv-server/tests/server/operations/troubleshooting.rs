@@ -232,9 +232,10 @@ fn members_connect_once_all_have_tls_and_an_expired_certificate_is_renewed() {
     let yesterday = SystemTime::now() - Duration::from_secs(86_400);
     authority.issue_with(files[1].path(), "127.0.0.1", |it| it.not_after = yesterday.into());
     cluster.spawn(2, &own);
-    cluster.await_log(0, "certificate expired");
+    assert!(!cluster.await_exit(2).success());
+    cluster.await_log(2, "has expired");
     authority.issue(files[1].path(), "127.0.0.1");
-    cluster.signal(2, Signal::HUP);
+    cluster.spawn(2, &own);
     await_health(&cluster, &[usual[2]]);
 }
 

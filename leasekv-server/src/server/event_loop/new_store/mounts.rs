@@ -30,7 +30,10 @@ fn find_missing(path: &Path, fstab: &[u8], mounts: &[u8]) -> Option<PathBuf> {
 /// The absolute form of a path, without symbolic links in the part of it that exists.
 fn resolved(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
-    path.ancestors().find_map(|front| Some(front.canonicalize().ok()?.join(path.strip_prefix(front).ok()?)))
+    let (mut real, rest) =
+        path.ancestors().find_map(|front| front.canonicalize().ok().zip(path.strip_prefix(front).ok()))?;
+    real.extend(rest);
+    Some(real)
 }
 
 /// The second field of each line of a table, if it is a path. For swap space, it is `none` or `swap`.

@@ -246,7 +246,10 @@ impl PushBudget {
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
             false if self.used > self.max_bytes && own > self.fair_share => {
-                format!("all clients together exceed their limit of {} (--max-buffers, or the memory left)", self.max_bytes)
+                format!(
+                    "all clients together exceed their limit of {} (--max-buffers, or the memory left)",
+                    self.max_bytes
+                )
             }
             false => return None,
         };
