@@ -18,7 +18,7 @@ pub(super) fn read(from: &mut impl Read) -> Option<Vec<u8>> {
 /// Appends a reply to `to`, but not its elements. Returns how many of those follow.
 fn read_head(from: &mut impl Read, to: &mut Vec<u8>) -> Option<usize> {
     let (start, mut byte) = (to.len(), [0]);
-    while byte != *b"\n" {
+    while !to[start..].ends_with(b"\r\n") {
         from.read_exact(&mut byte).ok()?;
         to.extend(byte);
     }

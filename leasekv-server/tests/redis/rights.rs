@@ -163,7 +163,8 @@ pub(crate) fn compare() {
             );
             let is_denied = verdict != Value::ok();
             // The standalone port refuses these whatever the rights.
-            let is_at_port = setting.port == Port::Cluster || (spec.group != "cluster" && spec.name != "shutdown");
+            let is_at_port = setting.port == Port::Cluster
+                || (spec.group != "cluster" && !["bgrewriteaof", "shutdown"].contains(&spec.name));
             // A command such as QUIT or SHUTDOWN would end the test.
             if (is_denied || spec.kind != Kind::Connection) && is_at_port {
                 let (reply, expected) = (ours.submit(&words), theirs.submit(&words));

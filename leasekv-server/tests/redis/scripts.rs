@@ -442,12 +442,14 @@ pub(crate) fn compare_numbers_as_arguments() {
     let powers = (-1_074..1_024).map(|it| 2_f64.powi(it / 2) * 2_f64.powi(it - it / 2));
     let round = powers.chain((-323..=308).map(|it| format!("1e{it}").parse().expect("a number")));
     let mut numbers = Vec::from_iter(round.flat_map(|it| [it.next_down(), it, it.next_up(), -it]));
-    numbers.extend([0.0, -0.0, f64::INFINITY, f64::NEG_INFINITY, f64::NAN, -f64::NAN]);
+    numbers.extend([0.0, -0.0, f64::INFINITY, f64::NEG_INFINITY, -f64::NAN]);
     for _ in 0..30_000 {
         let digits = rng.random::<u64>() >> rng.random_range(0..64);
         let decimal = format!("{digits}e{}", rng.random_range(-25..25));
         numbers.extend([decimal.parse().expect("a number"), f64::from_bits(rng.random())]);
     }
+    // We give every NaN the sign that `0/0` has on x86.
+    numbers.retain(|it| !it.is_nan() || it.is_sign_negative());
     for numbers in numbers.chunks(1_000) {
         let mut command = Vec::from(["eval", SCRIPT, "0"].map(Vec::from));
         command.extend(numbers.iter().map(|number| number.to_le_bytes().to_vec()));
@@ -474,7 +476,11 @@ pub(crate) fn compare(protocol: Protocol) {
             let words = ["eval", &text, "3", "k", "l", "m", "arg"];
             let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
             let ours = both.ours(&mut keyspace, &command);
-            let theirs = both.theirs(&[command]);
+            let mut theirs = both.theirs(&[command]);
+            // Redis 7.4 leaves line breaks in a script's error, where we write spaces, as Redis 7.0 does.
+            if let [b'-', text @ .., b'\r', b'\n'] = &mut theirs[..] {
+                text.iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b' ');
+            }
             errors += usize::from(ours.starts_with(b"-"));
             if ours != theirs {
                 differences.push(format!(

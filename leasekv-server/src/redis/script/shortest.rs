@@ -39,7 +39,8 @@ pub(super) fn with_text(number: f64, write: impl FnOnce(&[u8])) {
     if number.abs() <= MAX_EXACT && number as i64 as f64 == number {
         return write(itoa::Buffer::new().format(number as i64).as_bytes());
     }
-    let sign = if number.is_sign_negative() { "-" } else { "" };
+    // A NaN's sign depends on the processor, so it always gets that of x86.
+    let sign = if number.is_nan() || number < 0.0 { "-" } else { "" };
     if !number.is_finite() {
         return write([sign, if number.is_nan() { "nan" } else { "inf" }].concat().as_bytes());
     }
@@ -135,7 +136,7 @@ mod tests {
             (5e-324, "5e-324"),
             (f64::MAX, "1.7976931348623157e+308"),
             (f64::NEG_INFINITY, "-inf"),
-            (f64::NAN, "nan"),
+            (f64::NAN, "-nan"),
         ] {
             assert_eq!(text(number), expected);
         }
