@@ -239,4 +239,9 @@ impl Member {
         self.core.take_snapshot();
         self.snapshot_to_store()
     }
+
+    /// Drops the log in memory through `index`, so that a member that lacks those entries gets a snapshot instead.
+    pub(crate) fn erase_log_through(&mut self, index: Index) {
+        self.core.store.erased_through = index;
+    }
 }

@@ -72,6 +72,8 @@ pub(crate) struct Store {
     pub checkpoint: Option<Checkpoint>,
     /// Since when the next entry waits for the copies of the keys to be freed.
     pub waiting_since: Option<Time>,
+    /// The entries through this index are dropped, however short the log is.
+    pub erased_through: Index,
     pub(super) compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
@@ -89,6 +91,7 @@ impl Store {
             applied,
             checkpoint: None,
             waiting_since: None,
+            erased_through: Index(0),
             compactor: Compactor::default(),
             has_been_large: false,
             has_surplus_log: false,
@@ -146,6 +149,11 @@ impl Store {
         let through = Index(self.applied.0.saturating_sub(parts));
         let (used_memory, max_bytes) = (self.keyspace.used_memory(), self.max_log_bytes(log_bytes));
         self.has_surplus_log = self.compactor.compact_for_catch_up(consensus, through, limit, used_memory, max_bytes);
+        let erased = self.erased_through.min(through);
+        if consensus.log().base().index < erased {
+            self.compactor.compact_through(consensus, erased, 0);
+            self.has_surplus_log = true;
+        }
         // An outdated snapshot holds the old value of each key that has changed since.
         self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES.get();
         if self.has_been_large && (self.applied > consensus.snapshot_last().index || is_waiting) {

@@ -70,6 +70,10 @@ impl ConfigFile {
         let now = values(&self.path, &bytes)?;
         let changed = SERVER_OPTIONS.iter().map(|it| it.name).filter(|name| now.get(name) != self.at_start.get(name));
         let (overridden, mut for_restart): (Vec<_>, Vec<_>) = changed.partition(|name| self.overridden.contains(name));
+        // This also catches an empty file, which would remove the limit.
+        if for_restart.contains(&"data") && !now.contains_key("data") {
+            return Err(format!("{}: data is missing", self.name()));
+        }
         for_restart.retain(|name| *name != MAX_MEMORY);
         let max_memory = (!self.overridden.contains(MAX_MEMORY)).then_some(max_memory);
         Ok(Changes { max_memory, for_restart, overridden, warnings })
@@ -163,6 +167,7 @@ mod tests {
             let found = changes("", "", new).expect_err(new);
             assert!(found.contains(problem), "{found}");
         }
+        assert!(changes("", "data = /d", "").is_err() && changes("--data /e", "data = /d", "").is_ok());
     }
 
     #[test]

@@ -3,7 +3,8 @@
 //! The verdict of plain `status` does not answer that. A cluster whose memory is full has a problem, yet a restart is
 //! safe, and may be the cure. A stop is refused only if:
 //!
-//! - the member could not come back, because a reload has refused its files, or its data directory has lost some;
+//! - the member could not come back, because a reload has refused its files, or its data directory has lost some.
+//!   A member that is busy must answer first;
 //! - the other voters that are ready, and linked with one of them, are no majority. Fewer than three voters never leave a
 //!   majority, so there the stop is allowed, and the answer names the pause;
 //! - the member or its cluster cannot be determined.
@@ -12,7 +13,7 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::answer::{Answer, Answers, ListedMember};
+use super::answer::{Answer, Answers, Failure, ListedMember};
 use super::{judging, sides};
 use crate::server::config::settings::{Settings, read_address, read_id};
 use crate::server::outbound::remote;
@@ -94,6 +95,10 @@ fn decide(candidate: &Candidate, answers: &Answers) -> Result<String, String> {
         if own.number("data_files_lost") == Some(1) {
             return Err(format!("member {id} has lost files of its data directory. Save its keys first"));
         }
+    } else if members.iter().any(|it| {
+        it.id == id && it.is_heard == Some(true) && matches!(answers.get(it.address), None | Some(Err(Failure::Silent)))
+    }) {
+        return Err(format!("member {id} is busy, and has not said whether it can start again"));
     }
     let voters = Vec::from_iter(members.iter().filter(|member| member.role != Some("learner")));
     let ready = Vec::from_iter(voters.iter().filter(|voter| voter.id != id).filter_map(|voter| {
@@ -116,21 +121,24 @@ fn decide(candidate: &Candidate, answers: &Answers) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::answer::Failure;
     use super::*;
 
-    /// Asks whether `member` may be stopped. Each word of `cluster` is a server: `ok`, `down`, `learner`, or a field that it
-    /// reports. The first one leads.
+    /// Asks whether `member` may be stopped. Each word of `cluster` is a server: `ok`, `down`, `busy`, `learner`, or a field
+    /// that it reports. The first one leads.
     fn ask(member: &str, cluster: &str) -> Result<String, String> {
         let servers = Vec::from_iter(cluster.split(' ').zip(1..));
         let list = String::from_iter(servers.iter().map(|(state, id)| {
             let role = if *state == "learner" { "learner" } else { "follower" };
-            format!("member{}:id=000{id},address=host:{id},role={role},reachable=1,working=1\n", id - 1)
+            let is_heard = u8::from(*state != "down");
+            format!("member{}:id=000{id},address=host:{id},role={role},reachable={is_heard},working=1\n", id - 1)
         }));
         let answers = servers.iter().map(|(state, id)| {
             let role = if *id == 1 { "leader" } else { "follower" };
             let info = format!("{state}\nmember:000{id}\nleader:0001\nready:1\nraft_role:{role}\n{list}");
-            (format!("host:{id}"), if *state == "down" { Err(Failure::Silent) } else { Ok(Answer { info }) })
+            (
+                format!("host:{id}"),
+                if ["down", "busy"].contains(state) { Err(Failure::Silent) } else { Ok(Answer { info }) },
+            )
         });
         decide(&member.parse().expect(member), &answers.collect())
     }
@@ -141,6 +149,7 @@ mod tests {
             ("1", "ok ok ok", true),
             ("host:2", "ok ok down", false),
             ("host:3", "ok ok down", true),
+            ("3", "ok ok busy", false),
             ("3", "ok ok ready:0", true),
             ("1", "ok ok ready:0", false),
             ("1", "down ok ok", true),
