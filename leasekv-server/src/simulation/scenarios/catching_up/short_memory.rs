@@ -63,15 +63,20 @@ impl Run {
 }
 
 #[test]
-fn a_follower_frees_its_keys_only_if_its_room_is_short_and_serves_none_meanwhile() {
+fn a_follower_frees_its_keys_if_its_room_is_short_and_serves_none_meanwhile() {
     let mut run = Run::new(3, MANY_KEYS);
     let follower = run.follower(1);
     run.free_keys_of(follower);
     assert!(run.read_at(follower).starts_with("-LOADING") && !run.is_ready(follower));
     assert_eq!(run.catch_up(follower), 1);
     assert_eq!(run.read_at(follower), ":10000");
+}
 
+#[test]
+fn a_follower_with_enough_room_keeps_its_keys() {
     let mut run = Run::new(3, MANY_KEYS);
+    let follower = run.follower(1);
+    run.write_for(SECOND);
     run.reboot(follower, 3 * GROWTH);
     run.set_room(follower, LIMIT / 8);
     run.await_half_of_a_snapshot();
