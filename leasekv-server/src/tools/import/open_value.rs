@@ -12,8 +12,8 @@
 //! which most values can do without: if one request builds the value, and the target refuses it, there is nothing to
 //! rename. `--dump` splits a collection into requests of about 64 KiB, so the writer joins those again.
 
-/// Elements of a collection that wait for more, so that one request can add them all. Or a short string
-/// that waits for its TTL.
+/// Elements of a collection that wait for more, so that one request can add them all. Or a short string,
+/// and its expiry time if that has followed.
 pub(super) struct Joined {
     pub command: Vec<u8>,
     pub words: Vec<Vec<u8>>,

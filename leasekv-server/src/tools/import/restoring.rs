@@ -29,8 +29,8 @@ const MAX_PASSES: usize = 5;
 /// How a restore without options ends if it has kept keys or libraries.
 const KEPT_ADVICE: &str = "\
 The backup's copy of what is named as `kept` is not restored, because a client has written that meanwhile. Even an idle \
-worker's empty stream counts, or a counter that has begun again. All else is restored. For each such key, add one of these \
-to the command:
+worker's empty stream counts, or a counter that has begun again. All else is restored. Add one of these to the command, \
+with a --match for each such key:
   to replace it, and lose what clients have written:  --database N --match KEY --existing replace
   to merge it, from a copy in the empty database M:   --database N --match KEY --into M
 KEY is a pattern, so escape any of *?[\\ in a name with a backslash. To replace a library, send FUNCTION DELETE NAME, and \
@@ -128,6 +128,7 @@ impl Request<'_> {
             [command @ (b"SET" | b"APPEND"), _, text] => writer.add_string(database, [command, key], text),
             [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
             [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
+            [b"PEXPIREAT", _, time] => writer.add_expiry(database, key, time),
             [b"HPEXPIREAT", _, time, _, _, ref names @ ..] => {
                 writer.expire_fields(database, key, names, FieldExpiry::Unix(time))
             }

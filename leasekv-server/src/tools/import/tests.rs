@@ -301,6 +301,13 @@ fn a_backup_is_restored_as_the_options_say() {
             "existing=keep",
             "2 keys may have been kept without being named & !failed",
         ),
+        ("SET a 1, PEXPIREAT a 4000000000000", "", "", "<0: SET a 1 NX PXAT 4000000000000, 0: DEL NEW"),
+        (
+            "SET a 1, PEXPIREAT a 4000000000000, APPEND a 2",
+            "",
+            "",
+            "<0: SET NEW 1 PXAT 4000000000000, 0: APPEND NEW 2, ",
+        ),
         ("SET a 1, APPEND a 2", "", "", "<0: SET NEW 1, 0: APPEND NEW 2, 0: RENAMENX NEW a, "),
         (TWO, "", "match=x", "<> & left out: 1 key of database 2 & failed & select none"),
         (
@@ -367,6 +374,15 @@ fn only_the_same_backup_continues_a_restore() {
         target.set(&format!("WATCH => OK; 0: SCAN => [0 [{scan}]]"));
         assert_has(&restore(requests, &target, given), expected);
     }
+}
+
+#[test]
+fn a_restore_that_0_12_has_begun_is_refused() {
+    let target = Scripted::new("WATCH => OK then OK then -ERR no");
+    assert_has(&restore("SET a 1", &target, ""), "Run the same command again");
+    target.state().marker.insert(1, super::connection::Value::Text(b"@1".to_vec()));
+    target.set("WATCH => OK");
+    assert_has(&restore("SET a 1", &target, ""), "<> & an earlier release has begun");
 }
 
 /// Each key is large enough to end a batch. Runs are interrupted before their n-th batch, and some keys fail at first.

@@ -27,12 +27,12 @@
 //! - To *give up* a key is to report it as "not carried over" and to ignore further writes to it. The key is then
 //!   *lost*, and the import fails at its end.
 //! - [`Staging`] restores a backup: each value is built in a temporary key and then renamed.
-//! - The *import's clock* is [`now_ms`](super::connection::now_ms).
+//! - The *import's clock* is [`now_ms`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::connection::{Cause, Connection, ConnectionError, Requests, Value};
+use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now_ms};
 use super::error::Error;
 use super::fields;
 use super::link::{Dialer, Link};
@@ -44,6 +44,7 @@ use super::staging::{MAX_NOTED_KEYS, NOTE_EXISTING, Staging};
 use super::target::{Destination, Target, no_permission, permitted};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::number::integer;
 use crate::server::outbound::remote::ErrorReply;
 
 /// The request that reads the last mark.
@@ -333,6 +334,15 @@ impl<'a> Writer<'a> {
             (None, keys) => return Err(not_empty(keys, selection, is_backup).into()),
         };
         let staging = is_backup.then(|| Staging::new(&source, selection.existing));
+        // Such a marker has positions in the backup. Its last key may be incomplete, and would pass for a client's.
+        if is_continuing
+            && is_backup
+            && ownership::read_elements(&mut target, 0)?.iter().any(|it| it.bytes().starts_with(b"@"))
+        {
+            return Err(
+                "an earlier release has begun this restore. Finish it with that one, or empty the target".into()
+            );
+        }
         if is_continuing && !is_backup {
             ownership::check(&mut target, selection.scope(), report)?;
         }
@@ -404,8 +414,9 @@ impl<'a> Writer<'a> {
         staging.needs_another_pass |= is_in_doubt && !is_lost;
         self.filling.created.extend(staging.set_missing(Fingerprint::of(database, &key), is_lost || is_in_doubt));
         if !is_lost && !is_in_doubt {
-            let words = match &string {
-                Some(string) => &[b"SET", &key[..], &string.words[0], b"NX"][..],
+            let words = match string.as_ref().map(|string| &string.words[..]) {
+                Some([text, time]) => &[b"SET", &key[..], text, b"NX", b"PXAT", time][..],
+                Some(words) => &[b"SET", &key[..], &words[0], b"NX"],
                 None => &staging.rename(&key),
             };
             self.filling.push_as(Role::Rename { has_ttl }, database, &key, words);
@@ -576,7 +587,10 @@ impl<'a> Writer<'a> {
         let Some(OpenValue { database, key, joined, .. }) = &mut self.value else { return Ok(()) };
         let Some(Joined { command, words, width, .. }) = joined.take() else { return Ok(()) };
         let (database, key) = (*database, key.clone());
-        self.add_in_parts(database, [&command, &key], &words, width)
+        match &words[..] {
+            [text, time] if command == b"SET" => self.write(database, &key, &[b"SET", &key, text, b"PXAT", time]),
+            _ => self.add_in_parts(database, [&command, &key], &words, width),
+        }
     }
 
     fn add_in_parts<W: AsRef<[u8]>>(
@@ -595,8 +609,8 @@ impl<'a> Writer<'a> {
 
     /// Runs `SET` or `APPEND`, in as many requests as it takes.
     pub(super) fn add_string(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), Error> {
-        // Most keys of a backup are short strings, and a rename would double their cost. So such a string is held back. If
-        // no TTL follows, `end_value` writes it with one request.
+        // Most keys of a backup are short strings, and a rename would double their cost. So such a string is held back, and
+        // `end_value` writes it with one request.
         if command == b"SET"
             && self.staging.as_ref().is_some_and(Staging::notes_kept_keys)
             && self.fits_mset(database, key, text)
@@ -608,6 +622,20 @@ impl<'a> Writer<'a> {
         let mut parts = text.chunks(self.bytes_for_elements(key));
         self.write(database, key, &[command, key, parts.next().unwrap_or_default()])?;
         parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
+    }
+
+    /// Runs a backup's `PEXPIREAT`. A string that is held back takes the time along, unless it has expired and must be
+    /// counted.
+    pub(super) fn add_expiry(&mut self, database: usize, key: &[u8], time: &[u8]) -> Result<(), Error> {
+        match self.value.as_mut().and_then(|value| value.joined.as_mut()) {
+            Some(Joined { command, words, .. })
+                if command == b"SET" && words.len() == 1 && integer(time).is_some_and(|ms| ms > now_ms()) =>
+            {
+                words.push(time.to_vec());
+                Ok(())
+            }
+            _ => self.write(database, key, &[b"PEXPIREAT", key, time]),
+        }
     }
 
     /// Whether a string may be written with [`set_all`](Self::set_all). It must be short and certain to be accepted,

@@ -1,10 +1,11 @@
 //! Tests of clients that time out and close their connections while their requests wait.
 
-use std::io::Read;
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::thread::sleep;
 use std::time::Duration;
 
+use rustix::net::sockopt::set_socket_linger;
 use rustix::process::Signal;
 
 use crate::client::{Client, Value, request};
@@ -123,7 +124,7 @@ fn assert_only_awaited_writes_are_dropped(cluster: &Cluster, busy: usize, comman
     slow.send(&request(&[command, script, "0"])).expect("it is open");
     cluster.await_log(busy, "begun");
 
-    let (mut leaving, mut patient) = (Vec::new(), Vec::new());
+    let (mut leaving, mut resetting, mut patient) = (Vec::new(), Vec::new(), Vec::new());
     for (address, earlier) in addresses.iter().zip(earlier) {
         let send = |client, lines| send_lines(client, lines, &address.to_string());
         drop(send(connect(address), "INCR hasty#"));
@@ -134,13 +135,21 @@ fn assert_only_awaited_writes_are_dropped(cluster: &Cluster, busy: usize, comman
             send(connect(address), "CLIENT REPLY OFF, INCR silent#"),
         ]);
         patient.push(send(connect(address), "INCR patient#"));
+        let mut socket = TcpStream::connect(address).expect("it listens");
+        set_socket_linger(&socket, Some(Duration::ZERO)).expect("a socket");
+        socket.write_all(&request(&["INCR", &format!("dropped{address}")])).expect("it is open");
+        resetting.push(socket);
     }
+    // These close well within the manual's second.
+    let brief = Vec::from_iter(addresses.iter().map(|it| send_lines(connect(it), "INCR hasty#", &it.to_string())));
+    sleep(CLIENT_TIMEOUT);
+    drop(brief);
     sleep(LONG_TIMEOUT);
-    drop(leaving);
+    drop((leaving, resetting));
 
     assert_eq!(slow.read().expect("a reply"), Value::Null);
     patient.iter_mut().for_each(|client| assert_eq!(client.read().expect("a reply"), Value::Integer(1)));
-    let expected = Value::List(vec![Value::bulk("1"), Value::bulk("1"), Value::Null]);
+    let expected = Value::List(vec![Value::bulk("2"), Value::bulk("1"), Value::Null]);
     for address in addresses {
         let line = "MGET hasty# silent# dropped#".replace('#', &address.to_string());
         assert_eq!(slow.submit(&["SET", "behind", "all"]), Value::ok());
