@@ -387,7 +387,9 @@ impl<W: Fn()> Worker<W> {
         if let Some(format) = turn.format {
             directory.raise_format(format)?;
         }
-        let discarding = turn.snapshot.as_ref().map(|(meta, _)| discard_log(meta.index));
+        let begins_segment = turn.batches.first().is_some_and(|batch| batch.begins_segment);
+        let mut discarding = turn.snapshot.as_ref().map(|(meta, _)| discard_log(meta.index));
+        discarding.iter_mut().for_each(|batch| batch.begins_segment = begins_segment);
         if let Some((meta, pieces)) = turn.snapshot {
             *compaction = None;
             directory.begin_snapshot(&meta)?;
@@ -399,7 +401,7 @@ impl<W: Fn()> Worker<W> {
         }
         if !turn.batches.is_empty() {
             directory.write(discarding.iter().chain(&turn.batches))?;
-            if turn.batches[0].begins_segment {
+            if begins_segment {
                 self.shared.state().old_segments = directory.old_segments();
             }
             self.report(|progress| {

@@ -3,6 +3,7 @@
 //! - The thread never fails on a sound disk, and finishes all jobs and the last snapshot.
 //! - Whenever power is lost, the disk has the result of the first n jobs, which include all that were reported as
 //!   durable. Its snapshot is at least as new as the reported one, and never ahead of that result's log.
+//! - Once the writer reports no old segments, none has an entry from before a durable batch that began a segment.
 //!
 //! The thread pauses each time that it wakes its caller, and the test acts only during these pauses. So a seed
 //! determines what is queued when the thread takes its next turn.
@@ -17,6 +18,7 @@ use super::formats::format;
 use super::model::{Change, State, batch};
 use super::writing::{TIMEOUT, open, start_stepwise};
 use crate::disk::directory::ValidLog;
+use crate::disk::files::Files;
 use crate::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 use crate::disk::item::HardState;
 use crate::disk::recovered::SnapshotMeta;
@@ -43,6 +45,9 @@ struct Run {
     compactions: BTreeMap<u64, (SnapshotMeta, Vec<u8>)>,
     /// The index of the newest snapshot of either kind. As in Raft, no entry up to it is replaced.
     snapshot_index: u64,
+    /// The position in `results` of each batch that begins a segment.
+    segment_starts: Vec<usize>,
+    checked_erasures: usize,
 }
 
 impl Run {
@@ -60,6 +65,8 @@ impl Run {
             ends: vec![0],
             compactions: BTreeMap::new(),
             snapshot_index: 0,
+            segment_starts: Vec::new(),
+            checked_erasures: 0,
         };
         run.submit(0);
         run.pauses.recv_timeout(TIMEOUT).expect("the first sync");
@@ -87,7 +94,12 @@ impl Run {
             changes.push(Change::Entry(index, term, vec![term as u8; self.rng.random_range(0..2_000)]));
         }
         self.expect(|state, _| changes.iter().for_each(|change| state.apply(change)));
-        Job::Write(batch(&changes))
+        let mut batch = batch(&changes);
+        if self.rng.random_bool(0.1) {
+            batch.begin_segment();
+            self.segment_starts.push(term as usize);
+        }
+        Job::Write(batch)
     }
 
     fn raise_format(&mut self) -> Job {
@@ -142,7 +154,21 @@ impl Run {
         self.resume.send(()).expect("the thread waits");
         assert!(self.pauses.recv_timeout(TIMEOUT).is_ok(), "seed {}: it stays at {progress:?}", self.seed);
         self.check_power_loss();
+        self.check_erasure();
         true
+    }
+
+    fn check_erasure(&mut self) {
+        let durable = self.ends[self.writer.progress().durable as usize];
+        let start = self.segment_starts.iter().rfind(|start| **start <= durable);
+        let (Some(&start), None) = (start, self.writer.old_segments()) else { return };
+        for name in self.disk.list().expect("a sound disk").iter().filter(|name| name.starts_with("log-")) {
+            // An entry repeats its term, which is its position in `results`.
+            let is_old = |run: &[u8]| run.len() > 32 && (1..start).contains(&run[0].into());
+            let bytes = self.disk.read(name).expect("a sound disk");
+            assert!(!bytes.chunk_by(u8::eq).any(is_old), "seed {}: {name} has an old entry", self.seed);
+        }
+        self.checked_erasures += 1;
     }
 
     fn check_power_loss(&mut self) {
@@ -169,6 +195,7 @@ impl Run {
 
 #[test]
 fn in_any_order_of_jobs_and_compactions_all_finish_and_the_disk_has_a_prefix() {
+    let mut checked_erasures = 0;
     for seed in 0..SEEDS {
         let mut run = Run::start(seed);
         for _ in 0..STEPS {
@@ -181,5 +208,7 @@ fn in_any_order_of_jobs_and_compactions_all_finish_and_the_disk_has_a_prefix() {
         }
         while run.advance() {}
         assert_eq!(run.writer.progress().snapshot.unwrap_or(0), run.snapshot_index, "seed {seed}");
+        checked_erasures += run.checked_erasures;
     }
+    assert!(checked_erasures > 50, "{checked_erasures}");
 }
