@@ -44,7 +44,7 @@ fn deleted_values_and_messages_leave_all_disks_of_a_quiet_cluster() {
     cluster.run_member("verify");
     assert!(cluster.terminate(learner).success());
     assert!(!has_secret(&cluster.data_dir(learner)), "a new member has got the erased entries");
-    cluster.restart(learner);
+    cluster.run_member(&format!("remove {}", learner + 1));
     (0..3).for_each(|position| cluster.kill(position));
     (0..3).for_each(|position| cluster.restart(position));
     (0..3).for_each(|position| rewrite(&mut cluster.client(position)));
