@@ -109,11 +109,6 @@ impl Parser {
         }
     }
 
-    /// The length that the incomplete request is known to have at least; 0 if nothing is known.
-    pub(crate) fn needed_bytes(&self) -> usize {
-        self.needed_bytes
-    }
-
     /// The memory for the positions of an incomplete request's arguments, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of_val(self.arg_ranges.as_slice())

@@ -197,7 +197,7 @@ def worker_reads_full_queue(trial: Trial) -> None:
     require(cluster.call("XLEN", queue.key()) == 0, "the queue is not empty")
 
 
-def wake_readers(trial: Trial, *, is_advised: bool) -> None:
+def wake_readers(trial: Trial, *, is_advised: bool, short_entries: int = 0) -> None:
     cluster, crowd = trial.start(is_advised=is_advised)
     read = pipeline(["XREAD", "BLOCK", 0, "STREAMS", "events", 0])
     readers = [crowd.add(server, read) for server in cluster.servers for _ in range(1000)]
@@ -207,8 +207,10 @@ def wake_readers(trial: Trial, *, is_advised: bool) -> None:
         return all(cluster.info(it, "clients").get("blocked_clients") == "1000" for it in cluster.servers)
 
     cluster.wait_for("the readers to block", are_blocked)
-    trial.note("one entry of 1 MB arrives")
-    crowd.add(cluster.await_leader(), pipeline(["XADD", "events", "*", "f", "e" * 10**6]))
+    trial.note(f"one entry of 1 MB arrives, behind {short_entries} short ones")
+    entries = (pipeline(["XADD", "events", "*", "f", "e" * size]) for size in [1] * short_entries + [10**6])
+    adding = [pipeline(["MULTI"]), *entries, pipeline(["EXEC"])] if short_entries else entries
+    crowd.add(cluster.await_leader(), *adding)
     crowd.finish(readers, "XREAD")
     require_served(readers, "XREAD")
     require(all(it.received_bytes > 10**6 for it in readers), "a reader has not got the entry")
@@ -222,6 +224,55 @@ def one_entry_wakes_many_readers(trial: Trial) -> None:
 @scenario
 def one_entry_wakes_many_readers_as_advised(trial: Trial) -> None:
     wake_readers(trial, is_advised=True)
+
+
+@scenario
+def uneven_entries_wake_many_readers(trial: Trial) -> None:
+    wake_readers(trial, is_advised=False, short_entries=100)
+
+
+@scenario
+def clients_block_on_many_keys(trial: Trial) -> None:
+    cluster, crowd = trial.start()
+    fill(crowd, LONG_STRINGS, 0.88)
+    for server in (cluster.await_leader(), cluster.followers()[0]):
+        for count, keys in [(30, 200_000), (3000, 400)]:
+            trial.note(f"{count} clients of {server} each wait for {keys} keys")
+            request = pipeline(["BLPOP", *(f"{CLIENT.decode()}:{it}" for it in range(keys)), 5])
+            clients = [crowd.add(server, request.replace(CLIENT, b"%05d" % it)) for it in range(count)]
+            crowd.finish(clients, "BLPOP")
+            require(errors_of(clients, "OOM") == errors_of(clients), f"the clients got {errors_of(clients)}")
+            crowd.remove(clients)
+
+
+@scenario
+def slow_senders_keep_nobody_waiting(trial: Trial) -> None:
+    """Together they have announced more than the limit, but have sent little."""
+    cluster, crowd = trial.start(is_advised=True)
+    server, request = cluster.await_leader(), pipeline(["SET", "long", "v" * 10**7])
+    senders = [crowd.add(server, request[: 64 * KIB], is_complete=False) for _ in range(60)]
+    crowd.work(1)
+    require_served([crowd.run(server, request), *senders], "SET")
+
+
+@scenario
+def late_readers_are_served_as_advised(trial: Trial) -> None:
+    """Their replies exceed `--max-buffers`, but sockets with their usual buffers would hold them."""
+    cluster, crowd = trial.start(is_advised=True)
+    server = cluster.await_leader()
+    cluster.call("SET", "value", "v" * 15_000)
+    loads = {"GET": pipeline(["GET", "value"]) * 100, "SUBSCRIBE": pipeline(["SUBSCRIBE", "news"])}
+    for name, requests in loads.items():
+        readers = [crowd.add(server, requests, reads=False) for _ in range(100)]
+        crowd.work(1)
+        crowd.run(server, pipeline(["PUBLISH", "news", "p" * 200]) * 7000)
+        crowd.work(7)
+        for reader in readers:
+            reader.reads = True
+            crowd.register(reader)
+        crowd.await_bytes(readers, 1_500_000)
+        require_served(readers, name)
+        crowd.remove(readers)
 
 
 @scenario

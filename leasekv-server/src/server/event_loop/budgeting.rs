@@ -51,7 +51,7 @@ impl Budgeting {
         let (usage, replies) = (shared.connections.buffer_usage, shared.reply_budget());
         shared.node.member.set_client_room(ClientRoom {
             budget: shared.budget.bytes,
-            for_replies: replies.saturating_sub(usage.replies - usage.promised.min(usage.replies)),
+            for_replies: replies.saturating_sub(usage.replies - usage.expected),
             share: (replies / shared.connections.clients.max(1)).max(MIN_SHARE_BYTES),
             for_tracking: shared.budget.for_tracking(usage),
         });
@@ -71,9 +71,10 @@ impl Budgeting {
 
     /// Changes the limit for the unsent bytes of all connections, if that is due.
     fn limit_sockets(&mut self, now: Time, shared: &mut Shared) {
-        let (wanted, present) = (shared.budget.unsent_bytes(shared.connections.count()), shared.unsent_bytes);
+        let (wanted, present) =
+            (shared.budget.unsent_bytes(shared.connections.count()), shared.connections.unsent_bytes);
         if wanted < present || wanted > present && now.since(self.limited_at) >= RAISE_INTERVAL {
-            (shared.unsent_bytes, self.limited_at) = (wanted, now);
+            (shared.connections.unsent_bytes, self.limited_at) = (wanted, now);
             for connection in shared.connections.iter_mut() {
                 system::limit_unsent_bytes(connection.stream.socket(), wanted.option_value());
             }

@@ -122,7 +122,7 @@ pub(super) fn disconnect_stalled(polled_at: Time, shared: &mut Shared) {
     let is_short = shared.connections.buffer_usage.requests > shared.request_budget()
         || shared.connections.iter().any(|it| it.intake.is_waiting);
     disconnect_largest(if is_short { usize::MAX } else { 0 }, shared, |it| {
-        let bytes = it.begun_bytes().max(it.intake.reserved_bytes);
+        let bytes = it.begun_bytes();
         let has_stopped = it.client().is_some() && intake::is_silent(it, LOW_MEMORY_STALL_TIMEOUT, polled_at);
         if has_stopped && bytes > intake::SHORT_BYTES { bytes } else { 0 }
     });
@@ -133,7 +133,7 @@ pub(super) fn disconnect_stalled(polled_at: Time, shared: &mut Shared) {
 pub(super) fn free_memory(wanted: usize, shared: &mut Shared) -> bool {
     let held = |it: &Connection| {
         let finishing = if it.intake.is_finishing { it.begun_bytes() } else { 0 };
-        (it.measured_usage.bytes() - it.measured_usage.promised).saturating_sub(finishing)
+        (it.measured_usage.bytes() - it.measured_usage.expected).saturating_sub(finishing)
     };
     let spare = shared.connections.iter().map(held).sum::<usize>().saturating_sub(ALWAYS_ALLOWED_BYTES);
     disconnect_largest(wanted.min(spare), shared, held);
@@ -144,7 +144,8 @@ pub(super) fn free_memory(wanted: usize, shared: &mut Shared) -> bool {
 /// estimates of reply sizes, so the limit can be exceeded if many replies are far longer than estimated. The client
 /// with the most unsent bytes is not counted, because a single reply is allowed to exceed the limit.
 fn has_too_many_replies(shared: &Shared) -> bool {
-    let (connections, limit) = (&shared.connections, shared.settings.max_unread_bytes());
+    let connections = &shared.connections;
+    let limit = shared.settings.max_unread_bytes().saturating_add(connections.buffer_usage.displaced);
     let largest = || connections.iter().map(|connection| connection.measured_usage.replies).max();
     let total = connections.buffer_usage.replies;
     total > limit && total - largest().unwrap_or(0) > limit

@@ -328,7 +328,6 @@ impl Input {
                 let has_finished = used > 0 && transaction_bytes(connection) < before.max(1);
                 let intake = &mut connection.intake;
                 (intake.read_at, intake.is_finishing) = (now, intake.is_finishing && !has_finished);
-                intake.reserved_bytes = intake.reserved_bytes.saturating_sub(used);
                 Ok(at + used)
             }
             Remote::Member(from) if !shared.node.peers.knows(from) => Err("the member was removed".to_owned()),

@@ -3,7 +3,7 @@
 //! If all clients simply stopped at the limit, half-received requests would fill the budget, and all would wait for each
 //! other. So a client is read if one of these holds, and otherwise waits:
 //!
-//! 1. The budget has room. It then reserves the announced length of the present argument, so that this can be completed.
+//! 1. The budget has room. Only received bytes count, so that slow senders of long values do not keep others waiting.
 //! 2. The client holds less than [`SHORT_BYTES`]. So deletions and operators' commands never wait.
 //! 3. The client is *finishing*: one at a time may exceed the budget, until its request or transaction is complete.
 //!
@@ -29,28 +29,10 @@ pub(super) struct Queue {
     finishing: Option<u64>,
 }
 
-/// What a client may send without the right to finish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Grant {
-    bytes: usize,
-    reserved_bytes: usize,
-}
-
-impl Grant {
-    /// `left` is the unused part of the budget. Returns `None` if the client may send nothing.
-    fn of(connection: &Connection, left: usize) -> Option<Grant> {
-        let needed = connection.client().map_or(0, |client| client.parser.needed_bytes());
-        Grant::new(connection.input.len(), connection.begun_bytes(), needed, connection.intake.reserved_bytes, left)
-    }
-
-    fn new(received: usize, begun: usize, needed: usize, reserved: usize, left: usize) -> Option<Grant> {
-        let (reserved_bytes, beyond) = match left.checked_sub(needed.saturating_sub(received.max(reserved))) {
-            Some(beyond) => (reserved.max(needed), if beyond >= SHORT_BYTES { beyond } else { 0 }),
-            None => (reserved, 0),
-        };
-        let bytes = (reserved_bytes.saturating_sub(received) + beyond).max(SHORT_BYTES.saturating_sub(begun));
-        (bytes > 0).then_some(Grant { bytes, reserved_bytes })
-    }
+/// What a client that holds `begun` bytes may send without the right to finish. `left` is the unused part of the budget.
+fn grant(begun: usize, left: usize) -> Option<usize> {
+    let bytes = if left >= SHORT_BYTES { left } else { SHORT_BYTES.saturating_sub(begun) };
+    (bytes > 0).then_some(bytes)
 }
 
 fn unused_budget(shared: &Shared) -> usize {
@@ -81,18 +63,12 @@ impl Queue {
             Remote::Unknown { .. } => return Some(unused_budget(shared).max(SHORT_BYTES)),
             _ => return Some(usize::MAX),
         }
-        let grant = Grant::of(connection, unused_budget(shared));
+        let grant = grant(connection.begun_bytes(), unused_budget(shared));
         if grant.is_none() && self.waiting.is_empty() && self.finisher(shared).is_none() {
             (self.finishing, connection.intake.is_finishing) = (Some(connection.id), true);
         }
-        let bytes = match grant {
-            Some(Grant { bytes, reserved_bytes }) => {
-                connection.intake.reserved_bytes = reserved_bytes;
-                Some(bytes)
-            }
-            // Reading far beyond the request would leave its successors in the input.
-            None => connection.intake.is_finishing.then(|| connection.begun_bytes()),
-        };
+        // Reading far beyond the request would leave its successors in the input.
+        let bytes = grant.or(connection.intake.is_finishing.then(|| connection.begun_bytes()));
         if bytes.is_none() && !connection.intake.is_waiting {
             self.waiting.push_back(connection.id);
         }
@@ -119,8 +95,8 @@ impl Queue {
             due.push(Connections::index_of(next));
         }
         for connection in self.waiting.iter().filter_map(|id| find(*id, shared)) {
-            if let Some(grant) = Grant::of(connection, left) {
-                left = left.saturating_sub(grant.bytes);
+            if let Some(bytes) = grant(connection.begun_bytes(), left) {
+                left = left.saturating_sub(bytes);
                 due.push(Connections::index_of(connection.id));
             }
         }
@@ -137,18 +113,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_read_if_its_argument_fits_or_it_holds_little() {
-        for (received, begun, needed, reserved, left, expected) in [
-            (0, 0, 0, 0, 50_000, Some((50_000, 0))),
-            (0, 0, 0, 0, 0, Some((4_096, 0))),
-            (96, 96, 90_000, 0, 50_000, Some((4_000, 0))),
-            (5_000, 5_000, 55_000, 0, 50_000, Some((50_000, 55_000))),
-            (5_000, 5_000, 55_001, 0, 50_000, None),
-            (54_999, 54_999, 55_000, 55_000, 0, Some((1, 55_000))),
-            (0, 4_096, 0, 0, 4_095, None),
-        ] {
-            let grant = Grant::new(received, begun, needed, reserved, left).map(|it| (it.bytes, it.reserved_bytes));
-            assert_eq!(grant, expected, "{received} of {needed}, with {left} left");
+    fn a_client_is_read_if_the_budget_has_room_or_it_holds_little() {
+        for (begun, left, expected) in
+            [(90_000, 50_000, Some(50_000)), (0, 0, Some(4_096)), (96, 4_095, Some(4_000)), (4_096, 4_095, None)]
+        {
+            assert_eq!(grant(begun, left), expected, "{begun} bytes, with {left} left");
         }
     }
 }

@@ -150,7 +150,7 @@ impl Ports {
         shared: &mut Shared,
     ) -> Result<(), String> {
         let is_free = kind.is_free(shared);
-        let Shared { node, connections, unsent_bytes, .. } = shared;
+        let Shared { node, connections, .. } = shared;
         if !is_free || connections.count() >= Connections::MAX {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
@@ -159,8 +159,8 @@ impl Ports {
         }
         let set_up = socket.set_nodelay(true);
         set_up.and_then(|()| system::keep_alive(&socket)).map_err(|error| error.to_string())?;
-        if *unsent_bytes != UnsentBytes::USUAL {
-            system::limit_unsent_bytes(&socket, unsent_bytes.option_value());
+        if connections.unsent_bytes != UnsentBytes::USUAL {
+            system::limit_unsent_bytes(&socket, connections.unsent_bytes.option_value());
         }
         let mut stream = match &self.tls {
             Some(tls) if listener == STANDALONE => tls.accept_application(socket).map_err(|error| error.to_string())?,

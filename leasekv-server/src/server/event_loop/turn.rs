@@ -44,7 +44,7 @@ use crate::server::process::signals::Requested;
 use crate::server::process::system::{self, Event, Events, Signals};
 use crate::server::process::tls::Tls;
 use crate::server::session::Shared;
-use crate::server::session::client_budget::{ClientBudget, UnsentBytes};
+use crate::server::session::client_budget::ClientBudget;
 use crate::server::session::commands::channels;
 use crate::server::session::connections::Connections;
 use crate::server::session::metrics::Metrics;
@@ -127,17 +127,9 @@ impl Server {
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
         let housekeeping = Housekeeping::new(node.now());
-        let (budget, unsent_bytes) = (ClientBudget::UNLIMITED, UnsentBytes::USUAL);
-        let mut shared = Shared {
-            settings,
-            max_memory,
-            node,
-            metrics,
-            connections,
-            budget,
-            unsent_bytes,
-            is_shutdown_requested: false,
-        };
+        let budget = ClientBudget::UNLIMITED;
+        let mut shared =
+            Shared { settings, max_memory, node, metrics, connections, budget, is_shutdown_requested: false };
         let reloaders = Reloaders::new(tls.clone(), users.as_ref(), Arc::clone(&links));
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;

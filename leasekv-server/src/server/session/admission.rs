@@ -40,7 +40,7 @@ use super::commands::{channels, monitor, standalone, submitting, transactions};
 use super::connections::Connection;
 use super::facts::Facts;
 use super::shared::Shared;
-use super::slots;
+use super::{client_budget, slots};
 use crate::budget::Budget;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
@@ -235,9 +235,7 @@ pub(super) fn decide<'a>(
     if spec.kind == Kind::Connection && client.waiting() > 0 && follows_earlier_requests(spec, client) {
         return Decision::Hold(Hold::EarlierReplies);
     }
-    if let Some((bytes, threshold)) = long_request(client, spec, request.args)
-        && let Some(error) = server.lack_of_room(threshold, bytes)
-    {
+    if let Some(error) = lack_of_memory(client, spec, request.args, server) {
         return match client.waiting() {
             0 if spec.op == Op::Once => Decision::Refuse(Refusal::NoMemoryForOnce),
             0 => Decision::Refuse(Refusal::Invalid(error)),
@@ -245,6 +243,15 @@ pub(super) fn decide<'a>(
         };
     }
     Decision::Run(spec)
+}
+
+/// The reply to a request whose copies, or whose waiter, this member has no memory for.
+fn lack_of_memory(client: &Client, spec: &Spec, args: &[&[u8]], server: &impl Facts) -> Option<Error> {
+    let waiter_bytes = client_budget::waiter_bytes(spec, args);
+    if waiter_bytes > 0 && waiter_bytes > server.room_for_waiters() {
+        return Some(Error::constant("OOM the server has no memory left to wait for so many keys"));
+    }
+    long_request(client, spec, args).and_then(|(bytes, threshold)| server.lack_of_room(threshold, bytes))
 }
 
 /// If a request is long, the memory for its copies at this member, and the threshold up to which it may take that. The leader

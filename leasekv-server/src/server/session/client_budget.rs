@@ -11,18 +11,31 @@
 //! | replies | `admission`, and the member's `paused` | requests with long replies wait |
 //! | published messages, invalidations, `MONITOR` | `commands::channels::PushBudget` | receivers above an equal share are closed |
 //! | subscriptions | `commands::channels` | a new one gets `OOM` |
+//! | blocked requests with many keys | `admission` | a new one gets `OOM` |
 //! | tracked keys | the member's `tracking` | the oldest are invalidated |
 //! | unsent bytes in the kernel | `TCP_NOTSENT_LOWAT` | they stay in the server, and count as replies |
 //!
-//! Requests, replies and tracked keys each keep a quarter of the budget, however much the others hold. Otherwise
-//! subscriptions, which never drain, would stop all replies. `--max-buffers` also limits each of the three.
+//! Requests, replies, blocked requests and tracked keys each keep a quarter of the budget, however much the others hold.
+//! Otherwise subscriptions, which never drain, would stop all replies. `--max-buffers` also limits each, except blocked requests.
 
 use super::connections::BufferUsage;
+use crate::member::may_wait;
+use crate::redis::Spec;
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 
 /// Linux lets a socket's send buffer grow to this size by default.
 const USUAL_UNSENT_BYTES: usize = 4 << 20;
 const MIN_UNSENT_BYTES: usize = 16 << 10;
+/// The member's memory for each key of a blocked request, as measured.
+const WAITER_KEY_BYTES: usize = 320;
+/// A blocked request with this many arguments is never refused. `--max-clients` bounds the memory of all such requests.
+const FEW_ARGUMENTS: usize = 16;
+
+/// The memory that a request takes if it blocks on many keys; 0 for all other requests.
+#[inline]
+pub(super) fn waiter_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
+    if args.len() > FEW_ARGUMENTS && may_wait(spec, args) { WAITER_KEY_BYTES * spec.keys(args).count() } else { 0 }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientBudget {
@@ -37,7 +50,7 @@ impl ClientBudget {
 
     /// `room` is what the process has left until data can no longer be added.
     pub(crate) fn new(room: isize, usage: BufferUsage, tracked_bytes: usize) -> ClientBudget {
-        let held = usage.bytes() - usage.promised + tracked_bytes;
+        let held = usage.bytes() - usage.expected + tracked_bytes;
         ClientBudget { bytes: (held.saturating_add_signed(room) / 2).max(ALWAYS_ALLOWED_BYTES), tracked_bytes }
     }
 
@@ -46,11 +59,15 @@ impl ClientBudget {
     }
 
     pub(crate) fn for_requests(self, usage: BufferUsage) -> usize {
-        self.beside(usage.replies + self.tracked_bytes)
+        self.beside(usage.replies + usage.waiters + self.tracked_bytes)
     }
 
     pub(crate) fn for_replies(self, usage: BufferUsage) -> usize {
-        self.beside(usage.requests + self.tracked_bytes)
+        self.beside(usage.requests + usage.waiters + self.tracked_bytes)
+    }
+
+    pub(crate) fn for_waiters(self, usage: BufferUsage) -> usize {
+        self.beside(usage.requests + usage.replies + self.tracked_bytes)
     }
 
     pub(crate) fn for_tracking(self, usage: BufferUsage) -> usize {
@@ -76,6 +93,17 @@ impl UnsentBytes {
     pub(crate) fn option_value(self) -> u32 {
         if self == UnsentBytes::USUAL { 0 } else { self.0 }
     }
+
+    /// The most bytes that stay in the server because of this limit.
+    pub(crate) fn displaced(self) -> usize {
+        USUAL_UNSENT_BYTES - self.0 as usize
+    }
+}
+
+impl Default for UnsentBytes {
+    fn default() -> UnsentBytes {
+        UnsentBytes::USUAL
+    }
 }
 
 #[cfg(test)]
@@ -84,8 +112,9 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn usage(requests_mib: usize, replies_mib: usize, promised_mib: usize) -> BufferUsage {
-        BufferUsage { requests: requests_mib * MIB, replies: replies_mib * MIB, promised: promised_mib * MIB }
+    fn usage(requests_mib: usize, replies_mib: usize, expected_mib: usize) -> BufferUsage {
+        let [requests, replies, expected] = [requests_mib, replies_mib, expected_mib].map(|mib| mib * MIB);
+        BufferUsage { requests, replies, expected, ..BufferUsage::default() }
     }
 
     #[test]
@@ -93,7 +122,7 @@ mod tests {
         for (room_mib, usage, tracked_mib, budget_mib) in [
             (200, usage(0, 0, 0), 0, 100),
             (140, usage(10, 20, 0), 30, 100),
-            (200, usage(10, 20, 30), 0, 100),
+            (190, usage(10, 20, 20), 0, 100),
             (17, usage(0, 0, 0), 0, 8),
             (-40, usage(30, 0, 0), 0, 8),
         ] {

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::client::Client;
+use super::client_budget::UnsentBytes;
 use super::closings::Closings;
 use super::monitors::Monitors;
 use crate::redis::rights::Users;
@@ -76,8 +77,6 @@ pub(crate) struct Connection {
 /// Decides how much the event loop may read from a client while memory for requests is short.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Intake {
-    /// The length up to which the budget has granted the incomplete request at the beginning of the input.
-    pub reserved_bytes: usize,
     /// Whether the server reads nothing until the budget has room.
     pub is_waiting: bool,
     /// Whether this is the one connection that may exceed the budget, until its request or transaction is complete.
@@ -93,13 +92,27 @@ pub(crate) struct BufferUsage {
     pub requests: usize,
     /// The memory for unsent replies, plus an estimate for the replies to requests that are not answered yet.
     pub replies: usize,
-    /// The part of both that takes no memory yet: that estimate, and the reserved rest of an incomplete request.
-    pub promised: usize,
+    /// That estimate alone.
+    pub expected: usize,
+    /// The part of `replies` that a socket without [a limit](UnsentBytes) would have taken. `--max-buffers` does not count it.
+    pub displaced: usize,
+    /// The member's memory for a blocked request with many keys. `--max-buffers` does not count it.
+    pub waiters: usize,
 }
 
 impl BufferUsage {
     pub(crate) fn bytes(self) -> usize {
-        self.requests + self.replies
+        self.requests + self.replies + self.waiters
+    }
+
+    /// Replaces one connection's part of a total.
+    fn replace(&mut self, before: BufferUsage, now: BufferUsage) {
+        self.requests = self.requests - before.requests + now.requests;
+        self.replies = self.replies - before.replies + now.replies;
+        self.expected = self.expected - before.expected + now.expected;
+        self.displaced = self.displaced - before.displaced + now.displaced;
+        self.waiters = self.waiters - before.waiters + now.waiters;
+        debug_assert!(self.expected + self.displaced <= self.replies, "both are parts of the replies");
     }
 }
 
@@ -155,17 +168,16 @@ impl Connection {
     }
 
     /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
-    fn buffer_usage(&self) -> BufferUsage {
+    fn buffer_usage(&self, unsent_bytes: UnsentBytes) -> BufferUsage {
         match &self.remote {
-            Remote::Client(client) => {
-                let unreceived = self.intake.reserved_bytes.saturating_sub(self.input.len());
-                BufferUsage {
-                    requests: self.input.len() + unreceived + client.queued_bytes(),
-                    // Count the whole output buffer, including bytes that were sent but not yet freed.
-                    replies: self.output.held_bytes() + client.held_bytes(),
-                    promised: client.expected_bytes() + unreceived,
-                }
-            }
+            Remote::Client(client) => BufferUsage {
+                requests: self.input.len() + client.queued_bytes(),
+                // Count the whole output buffer, including bytes that were sent but not yet freed.
+                replies: self.output.held_bytes() + client.held_bytes(),
+                expected: client.expected_bytes(),
+                displaced: self.output.held_bytes().min(unsent_bytes.displaced()),
+                waiters: client.waiter_bytes(),
+            },
             _ => BufferUsage::default(),
         }
     }
@@ -231,6 +243,8 @@ pub(crate) struct Connections {
     pub(crate) monitors: Monitors,
     /// The memory that the buffers of all clients use, as last measured.
     pub buffer_usage: BufferUsage,
+    /// The limit that all sockets have.
+    pub unsent_bytes: UnsentBytes,
 }
 
 impl Connections {
@@ -316,10 +330,8 @@ impl Connections {
 
     /// Returns a connection to the table after `take`, and updates the total memory use of all clients.
     pub(crate) fn put_back(&mut self, mut connection: Box<Connection>) {
-        let (before, now) = (connection.measured_usage, connection.buffer_usage());
-        self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
-        self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
-        self.buffer_usage.promised = self.buffer_usage.promised - before.promised + now.promised;
+        let now = connection.buffer_usage(self.unsent_bytes);
+        self.buffer_usage.replace(connection.measured_usage, now);
         connection.measured_usage = now;
         if let Some(Client { subscriptions, .. }) = connection.client_mut() {
             subscriptions.counted_bytes = now.requests;
@@ -330,10 +342,7 @@ impl Connections {
 
     /// Frees the index and the slot of a closed connection. Call this after `take`, instead of `put_back`.
     pub(crate) fn remove(&mut self, connection: &Connection) {
-        self.buffer_usage.requests -= connection.measured_usage.requests;
-        self.buffer_usage.replies -= connection.measured_usage.replies;
-        self.buffer_usage.promised -= connection.measured_usage.promised;
-        debug_assert!(self.buffer_usage.promised <= self.buffer_usage.bytes(), "what is promised is part of the usage");
+        self.buffer_usage.replace(connection.measured_usage, BufferUsage::default());
         self.slots.release(connection.id);
         self.monitors.remove(connection.id, Self::index_of(connection.id));
         self.free.push(Self::index_of(connection.id));

@@ -43,6 +43,8 @@ pub(super) trait Facts {
     fn client_count(&self) -> usize;
     /// The reply to a request that takes `bytes` of memory, if the process would then reach `threshold`.
     fn lack_of_room(&self, threshold: Threshold, bytes: usize) -> Option<Error>;
+    /// The bytes that further blocked requests may take.
+    fn room_for_waiters(&self) -> usize;
     /// The estimated length of the reply to a read or write.
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
     /// Whether the current log version allows a request to run. See [`versions::check`].
@@ -93,6 +95,11 @@ impl Facts for Shared {
     fn lack_of_room(&self, threshold: Threshold, bytes: usize) -> Option<Error> {
         let limits = self.keyspace().process_limits();
         (!limits.has_room_before(threshold, bytes)).then(|| limits.lack_of_room())
+    }
+
+    fn room_for_waiters(&self) -> usize {
+        let usage = self.connections.buffer_usage;
+        self.budget.for_waiters(usage).saturating_sub(usage.waiters)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 //!
 //! An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 
-use super::client_budget::{ClientBudget, UnsentBytes};
+use super::client_budget::ClientBudget;
 use super::connections::Connections;
 use super::metrics::Metrics;
 use crate::member::Member;
@@ -26,8 +26,6 @@ pub(crate) struct Shared {
     /// All connections except the one that is being served.
     pub connections: Connections,
     pub budget: ClientBudget,
-    /// The limit that all connections' sockets have.
-    pub unsent_bytes: UnsentBytes,
     /// Whether a signal or the command `SHUTDOWN` has requested a stop.
     pub is_shutdown_requested: bool,
 }
@@ -46,7 +44,15 @@ impl Shared {
     /// The memory for the replies to all clients, in bytes.
     #[inline]
     pub(crate) fn reply_budget(&self) -> usize {
-        self.settings.max_buffer_bytes.min(self.budget.for_replies(self.connections.buffer_usage))
+        let usage = self.connections.buffer_usage;
+        self.settings.max_buffer_bytes.saturating_add(usage.displaced).min(self.budget.for_replies(usage))
+    }
+
+    /// The unread messages that a client may have when the [budget for replies](Self::reply_budget) is used up.
+    pub(super) fn push_share(&self) -> usize {
+        let Connections { clients, buffer_usage, unsent_bytes, .. } = self.connections;
+        let configured = (self.settings.max_buffer_bytes / clients.max(1)).saturating_add(unsent_bytes.displaced());
+        configured.min(self.budget.for_replies(buffer_usage) / clients.max(1))
     }
 
     /// The memory for the incomplete requests of all clients, in bytes. One more request must fit into `--max-buffers`.

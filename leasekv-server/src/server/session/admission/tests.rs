@@ -64,6 +64,10 @@ impl Facts for Server {
         self.lacks_memory.then_some(Error::constant("OOM"))
     }
 
+    fn room_for_waiters(&self) -> usize {
+        if self.lacks_memory { 0 } else { usize::MAX }
+    }
+
     fn reply_bytes(&self, _: &Spec, _: &[&[u8]]) -> usize {
         self.reply_bytes
     }

@@ -204,6 +204,8 @@ struct Backlog {
     /// The packed arguments of the newest unanswered request, if it is a blocking request from a named user. Otherwise
     /// empty. They are needed to check the request again if the user's permissions change.
     blocking_request: Vec<u8>,
+    /// The [memory of its waiter](super::client_budget::waiter_bytes), if that request is a blocking one.
+    waiter_bytes: usize,
     /// How many messages the client has caused for subscribers since it last had no unanswered request.
     deliveries: usize,
     /// The estimated total size of the replies to all unanswered requests.
@@ -419,7 +421,8 @@ impl Client {
     }
 
     /// Saves the arguments of a blocking request, so that [`change_rights`](Self::change_rights) can check it again.
-    pub(super) fn note_blocking(&mut self, args: &[&[u8]]) {
+    pub(super) fn note_blocking(&mut self, spec: &Spec, args: &[&[u8]]) {
+        self.backlog.waiter_bytes = super::client_budget::waiter_bytes(spec, args);
         if self.user.is_some() {
             pack(args, &mut self.backlog.blocking_request);
         }
@@ -533,6 +536,10 @@ impl Client {
     pub(super) fn take_watches(&mut self) -> Vec<u8> {
         self.watched = Default::default();
         std::mem::take(&mut self.watches)
+    }
+
+    pub(crate) fn waiter_bytes(&self) -> usize {
+        self.blocking_bytes().map_or(0, |_| self.backlog.waiter_bytes)
     }
 
     /// The memory of the commands since `MULTI`, in bytes.

@@ -91,7 +91,8 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
         // The total is from before this client's present pipeline, and includes this request, which is about to be freed.
         let usage = shared.connections.buffer_usage;
         let total = usage.requests.saturating_sub(*counted_bytes) + *bytes + added;
-        if added > 0 && total > limit.min(shared.budget.for_requests(usage)) {
+        // Subscriptions never drain, so they leave a quarter to incomplete requests.
+        if added > 0 && total > limit.min(shared.budget.for_requests(usage) / 4 * 3) {
             return Err(Error::constant("OOM the server has no memory left for more subscriptions"));
         }
         for name in names {
@@ -194,7 +195,7 @@ pub(crate) struct PushBudget {
 impl PushBudget {
     pub(crate) fn new(shared: &Shared) -> PushBudget {
         let (max_bytes, used) = (shared.reply_budget(), shared.connections.buffer_usage.replies);
-        PushBudget { max_bytes, used, fair_share: max_bytes / shared.connections.clients.max(1), slow: BTreeSet::new() }
+        PushBudget { max_bytes, used, fair_share: shared.push_share(), slow: BTreeSet::new() }
     }
 
     /// Calls `write` to add a message to a client's output. If the client's unread messages then exceed a limit, its

@@ -208,7 +208,8 @@ fn caller_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
     let header_bytes = |number: usize| number.to_string().len() + 3;
     let encoded: usize = args.iter().map(|arg| header_bytes(arg.len()) + arg.len() + 2).sum();
     let requests = header_bytes(args.len()) + encoded;
-    let held = BufferUsage { requests, replies: caller.output.len() + caller.client.held_bytes(), promised: 0 };
+    let held =
+        BufferUsage { requests, replies: caller.output.len() + caller.client.held_bytes(), ..BufferUsage::default() };
     let (number, from, since) = (caller.connection_id, caller.from, caller.since);
     line(number, from, since, held, args.iter().map(|arg| arg.len()).sum(), caller.client, now)
 }

@@ -162,7 +162,7 @@ fn enqueue_and_submit(
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
     if blocking_bytes.is_some() {
-        client.note_blocking(split_prefix(args).1);
+        client.note_blocking(spec, split_prefix(args).1);
     }
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),

@@ -105,16 +105,22 @@ impl<'a> XreadArgs<'a> {
     }
 
     /// Estimates the length of the reply and the memory of the pending entries that the request would add, in bytes. The
-    /// first entries of each stream stand for the others.
+    /// first mebibyte of each stream's entries stands for the rest.
     pub(crate) fn estimate(&self, items: &Items) -> [usize; 2] {
-        const SAMPLES: usize = 16;
+        const SAMPLE_BYTES: usize = 1 << 20;
         let (mut reply_bytes, mut count) = (0_usize, 0_usize);
         for (key, start) in self.keys.iter().zip(self.start_ids(items).unwrap_or_default()) {
             let Ok(stream) = items.collection_or_empty::<Stream>(key) else { continue };
             let selected = stream.after(start).len().min(self.count);
-            let sample = stream.after(start).take(selected.min(SAMPLES));
-            let sample_bytes: usize = sample.flat_map(Entry::words).map(|word| word.len() + 16).sum();
-            reply_bytes = reply_bytes.saturating_add(sample_bytes / selected.clamp(1, SAMPLES) * selected);
+            let (mut samples, mut sample_bytes) = (0, 0);
+            for entry in stream.after(start).take(selected) {
+                samples += 1;
+                sample_bytes += entry.words().map(|word| word.len() + 16).sum::<usize>();
+                if sample_bytes >= SAMPLE_BYTES {
+                    break;
+                }
+            }
+            reply_bytes = reply_bytes.saturating_add(sample_bytes / samples.max(1) * selected);
             count += selected;
         }
         let adds_pending = self.group_and_consumer.is_some() && self.needs_acknowledgement;
