@@ -200,7 +200,8 @@ def worker_reads_full_queue(trial: Trial) -> None:
 def wake_readers(trial: Trial, *, is_advised: bool, short_entries: int = 0) -> None:
     cluster, crowd = trial.start(is_advised=is_advised)
     read = pipeline(["XREAD", "BLOCK", 0, "STREAMS", "events", 0])
-    readers = [crowd.add(server, read) for server in cluster.servers for _ in range(1000)]
+    # A request behind it would be refused whenever this one thread takes a second to get round to a client.
+    readers = [crowd.add(server, read, is_complete=False) for server in cluster.servers for _ in range(1000)]
 
     def are_blocked() -> bool:
         crowd.work(0.2)
@@ -211,7 +212,7 @@ def wake_readers(trial: Trial, *, is_advised: bool, short_entries: int = 0) -> N
     entries = (pipeline(["XADD", "events", "*", "f", "e" * size]) for size in [1] * short_entries + [10**6])
     adding = [pipeline(["MULTI"]), *entries, pipeline(["EXEC"])] if short_entries else entries
     crowd.add(cluster.await_leader(), *adding)
-    crowd.finish(readers, "XREAD")
+    crowd.await_bytes(readers, 10**6 + 1)
     require_served(readers, "XREAD")
     require(all(it.received_bytes > 10**6 for it in readers), "a reader has not got the entry")
 
