@@ -20,7 +20,7 @@ from periods import Periods
 CLONE_NEWNET = 0x40000000
 SUBNET = "10.35.0"
 CLIENTS = f"{SUBNET}.254"
-PORT, STANDALONE_PORT, HTTP_PORT = 7001, 6379, 9001
+PORT, STANDALONE_PORT, HTTP_PORT = 7001, 6379, 7080
 PACKAGES = {"ip": "iproute2", "ss": "iproute2", "tc": "iproute2", "nft": "nftables", "openssl": "openssl"}
 PACKAGES |= {"nsenter": "util-linux", "setpriv": "util-linux"}
 
