@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     container:
       # `.ci/run` needs Debian 12 and root. The version of Rust is fixed, because a newer Clippy may have new warnings.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests create network and mount namespaces, wait for orphans to disappear, run a browser, and listen on ::1.
       options: --privileged --init --shm-size 2g --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
@@ -28,7 +28,7 @@ jobs:
       # Debian 12 has Node.js 18.
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

@@ -30,6 +30,7 @@
 mod budget;
 mod buffer;
 mod command_line;
+mod encoding;
 mod launcher;
 mod line_limit;
 pub mod member;

@@ -211,7 +211,8 @@ fn status(client: Client, may_stop: Option<Option<Candidate>>, is_json: bool) ->
         Some(named) => status::ask_to_stop(at, &named.map_or_else(implied, Ok)?, &settings, timeout)?,
         None => status::ask(at, &settings, timeout)?,
     };
-    print(&if is_json { report.json() } else { report.table() });
+    // The exit status is the verdict, even if nobody reads the report.
+    _ = print(&if is_json { report.json() } else { report.table() });
     Ok(ExitCode::from(report.exit_status()))
 }
 
@@ -245,7 +246,7 @@ fn member(options: MemberOptions, command: &MemberCommand) -> Result<ExitCode, S
         MemberCommand::Transfer { to: None } => submit(own, &["TRANSFER"]),
         MemberCommand::Verify => match members::verifying::verify(all, &settings, timeout, report) {
             Ok(verdict) => {
-                print(&verdict.text);
+                _ = print(&verdict.text);
                 return Ok(ExitCode::from(u8::from(!verdict.are_equal)));
             }
             Err(problem) => Err(problem),

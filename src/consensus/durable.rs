@@ -306,7 +306,7 @@ impl WriteTracker {
     pub(super) fn awaited_write(&self, has_unwritten: bool) -> Option<u64> {
         match has_unwritten {
             true => Some(self.submitted + 1),
-            false => Some(self.submitted).filter(|_| self.durable < self.submitted),
+            false => (self.durable < self.submitted).then_some(self.submitted),
         }
     }
 

@@ -138,7 +138,7 @@ impl Routes {
     /// Resets the state if this replica has gained or lost leadership since the last call. Call this before proposing
     /// commands.
     pub fn sync_with_consensus<C: Command>(&mut self, consensus: &Consensus<C>) {
-        let term = Some(consensus.term()).filter(|_| consensus.is_leader());
+        let term = consensus.is_leader().then_some(consensus.term());
         if term != self.term {
             *self = Routes::new(self.options.clone());
             self.term = term;

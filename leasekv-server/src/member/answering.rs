@@ -93,7 +93,7 @@ impl ApplyHooks for Answering<'_> {
         let mut requests = proposal.each(&writes[proposal.logged.start..]);
         let next = |words: &mut Words<'r>| {
             let (request, args) = requests.next()?;
-            words.extend_from_slice(&args);
+            words.extend(&args);
             Some((request.spec, request))
         };
         let writes = proposal.requests.iter().zip(1..).filter(|(request, _)| request.is_write());

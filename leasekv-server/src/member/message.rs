@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clients::Claim;
 use super::clients::tracking::Accesses;
+use crate::encoding::{self, Decoded};
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
 use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
@@ -127,7 +128,7 @@ impl Message {
     ///
     /// A member closes the connection at an unknown variant, but ignores a parcel without requests. So the later
     /// variants travel as such parcels: `first` selects the variant, and `run` holds its value.
-    pub(crate) fn encode(&self, to: Vec<u8>) -> postcard::Result<Vec<u8>> {
+    pub(crate) fn encode(&self, to: &mut Vec<u8>) {
         let empty =
             |term, first, run, writes| Message::Parcel(Parcel { term, run, first, writes, ..Parcel::default() });
         let carrier = match *self {
@@ -150,13 +151,13 @@ impl Message {
             }
             Message::Parcel(Parcel { tracked, .. }) if !tracked.is_empty() => Appendix::Tracked(tracked.into()),
             Message::OfClosed { given_up, .. } if !given_up.is_empty() => Appendix::Tracked(given_up.into()),
-            _ => return postcard::to_extend(carrier, to),
+            _ => return encoding::append(carrier, to),
         };
-        postcard::to_extend(&(carrier, appendix), to)
+        encoding::append(&(carrier, appendix), to);
     }
 
     /// The reverse of [`encode`](Self::encode).
-    pub(crate) fn decode(bytes: &[u8]) -> postcard::Result<Message> {
+    pub(crate) fn decode(bytes: &[u8]) -> Decoded<Message> {
         let (mut parcel, rest) = match postcard::take_from_bytes(bytes)? {
             (Message::Parcel(parcel), rest) => (parcel, rest),
             (message, _) => return Ok(message),
@@ -248,10 +249,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_that_0_11_0_lacks_are_parcels_without_requests_which_it_ignores() -> postcard::Result<()> {
+    fn messages_that_0_11_0_lacks_are_parcels_without_requests_which_it_ignores() -> Decoded<()> {
         let closed = |given_up| Message::OfClosed { run: 9, writes: vec![(1, u64::MAX), (4, 2)], given_up };
         for message in [Message::Applied(Index(77)), closed(vec![]), closed(vec![4])] {
-            let bytes = message.encode(Vec::new())?;
+            let mut bytes = Vec::new();
+            message.encode(&mut bytes);
             assert!(matches!(postcard::from_bytes(&bytes)?, Message::Parcel(parcel) if parcel.items.is_empty()));
             assert_eq!(Message::decode(&bytes)?, message);
         }

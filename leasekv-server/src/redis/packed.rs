@@ -3,7 +3,7 @@
 //! Commands are stored by name rather than by number, so that members on different versions understand each other.
 
 /// The words of a request, beginning with the command's name.
-pub type Args<'a> = smallvec::SmallVec<[&'a [u8]; 8]>;
+pub type Args<'a> = smallvec::SmallVec<&'a [u8], 8>;
 
 /// Encodes a request for the log or a snapshot, and appends the bytes to `to`.
 pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
@@ -16,7 +16,7 @@ pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
 
 /// Like [`pack`], but passes the bytes to `take` piece by piece, so that a long request needs no buffer of its own.
 pub(super) fn pack_in_pieces(args: &[&[u8]], mut take: impl FnMut(&[u8])) {
-    let mut length = smallvec::SmallVec::<[u8; 16]>::new();
+    let mut length = smallvec::SmallVec::<u8, 16>::new();
     put_length(args.len(), &mut length);
     for arg in args {
         put_length(arg.len(), &mut length);

@@ -207,7 +207,7 @@ impl<'a> Sketch<'a> {
             return Ok(estimate);
         }
         if self.is_dense() {
-            let groups = self.0[HEADER_BYTES..].chunks_exact(3).map(dense_group);
+            let groups = self.0[HEADER_BYTES..].as_chunks::<3>().0.iter().map(|bytes| dense_group(bytes));
             return Ok(estimate(groups.map(|group| [0, 6, 12, 18].map(|shift| (group >> shift & 0x3f) as u8))));
         }
         let mut registers = Registers::default();
@@ -218,7 +218,8 @@ impl<'a> Sketch<'a> {
     /// Raises each of `registers` to this sketch's rank.
     pub(super) fn merge_into(&self, Registers(ranks): &mut Registers) -> Result<(), Error> {
         if self.is_dense() {
-            for (ranks, bytes) in ranks.chunks_exact_mut(4).zip(self.0[HEADER_BYTES..].chunks_exact(3)) {
+            for (ranks, bytes) in ranks.as_chunks_mut::<4>().0.iter_mut().zip(self.0[HEADER_BYTES..].as_chunks::<3>().0)
+            {
                 let group = dense_group(bytes);
                 for (rank, shift) in ranks.iter_mut().zip([0, 6, 12, 18]) {
                     *rank = u8::max(*rank, (group >> shift & 0x3f) as u8);

@@ -55,7 +55,7 @@ pub(crate) fn word_count(spec: &Spec, args: &[&[u8]]) -> usize {
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
     let mut reader = Reader::new(args.get(1));
-    std::iter::from_fn(move || reader.read().map(|(spec, args)| (spec, Args::from_slice(args))))
+    std::iter::from_fn(move || reader.read().map(|(spec, args)| (spec, Args::from(args))))
 }
 
 /// The number of commands in a valid transaction.

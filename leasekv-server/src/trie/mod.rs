@@ -127,7 +127,7 @@ impl<T: Item> Trie<T> {
     /// items together lets those waits overlap.
     pub(crate) fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
         loop {
-            let some: SmallVec<[u64; PREFETCHED_AT_ONCE]> = hashes.by_ref().take(PREFETCHED_AT_ONCE).collect();
+            let some: SmallVec<u64, PREFETCHED_AT_ONCE> = hashes.by_ref().take(PREFETCHED_AT_ONCE).collect();
             if some.len() > 1 {
                 self.prefetch_together(&some);
             }
@@ -140,7 +140,7 @@ impl<T: Item> Trie<T> {
     /// Takes each step for all hashes before the next one. The loops are short, and rarely branch on what they are waiting
     /// for, so that the processor can run ahead.
     fn prefetch_together(&self, hashes: &[u64]) {
-        let leaves: SmallVec<[Found<T>; PREFETCHED_AT_ONCE]> = hashes.iter().map(|hash| self.leaf(*hash)).collect();
+        let leaves: SmallVec<Found<T>, PREFETCHED_AT_ONCE> = hashes.iter().map(|hash| self.leaf(*hash)).collect();
         let mut read = 0;
         for (hash, found) in hashes.iter().zip(&leaves) {
             read ^= found.leaf.touch_near(*hash, used_bits(found.level));
@@ -149,7 +149,7 @@ impl<T: Item> Trie<T> {
             let entry = found.leaf.entries().get(found.leaf.lower_bound(*hash, used_bits(found.level)))?;
             (entry.hash == *hash).then_some(&entry.item)
         });
-        let items: SmallVec<[&T; PREFETCHED_AT_ONCE]> = items.collect();
+        let items: SmallVec<&T, PREFETCHED_AT_ONCE> = items.collect();
         for step in 0.. {
             let touched = items.iter().filter_map(|item| item.touch_step(step));
             let Some(more) = touched.reduce(|all, read| all ^ read) else { break };

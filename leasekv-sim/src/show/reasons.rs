@@ -45,7 +45,7 @@ pub(super) fn write_causes(
             Told::All => Some(sentence(cause)),
             // The proof below says the same.
             Told::Facts if cause.kind == CauseKind::NotLinearizable => None,
-            Told::Facts => Some(sanitize(&cause.fact)).filter(|_| !cause.hint),
+            Told::Facts => (!cause.hint).then(|| sanitize(&cause.fact)),
         };
         if let Some(said) = said {
             let start = if has_failed {

@@ -45,7 +45,7 @@ pub(super) struct Campaign {
 impl Campaign {
     fn begin<C: Command>(core: &mut Core<C>, last_log_ids: BTreeMap<Id, LogId>, leader_suspected: bool) -> Campaign {
         core.timers.stop_all();
-        let own = Some(core.own_id()).filter(|_| voter::may_vote_for(core, core.log.last()));
+        let own = voter::may_vote_for(core, core.log.last()).then_some(core.own_id());
         Campaign {
             supporters: own.into_iter().collect(),
             answered: Vec::new(),

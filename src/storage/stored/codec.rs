@@ -165,8 +165,7 @@ pub fn read_extra(bytes: &[u8], last: LogId) -> Result<(TermStarts, Option<Confi
 }
 
 pub(super) fn write(what: &impl Serialize, to: &mut Vec<u8>) {
-    let empty = std::mem::take(to);
-    *to = postcard::to_extend(what, empty).expect("writing to memory cannot fail");
+    postcard::to_extend(what, to).expect("writing to memory cannot fail");
 }
 
 fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {

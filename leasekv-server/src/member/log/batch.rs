@@ -121,7 +121,7 @@ impl Record {
 
 impl Batch {
     /// Returns the batch's metadata records, and the bytes after them.
-    fn split(&self) -> Result<(SmallVec<[Record; 4]>, &[u8]), String> {
+    fn split(&self) -> Result<(SmallVec<Record, 4>, &[u8]), String> {
         let (mut records, mut rest) = (SmallVec::new(), &*self.requests);
         while let Some((record, after)) = Record::unpack(rest)? {
             records.push(record);

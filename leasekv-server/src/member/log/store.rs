@@ -272,7 +272,7 @@ fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
 }
 
 /// The words of several requests, one after the other.
-pub(crate) type Words<'r> = SmallVec<[&'r [u8]; 4 * PREFETCHED_REQUESTS]>;
+pub(crate) type Words<'r> = SmallVec<&'r [u8], { 4 * PREFETCHED_REQUESTS }>;
 
 /// Calls `run` for each request, in order. `next` appends the words of a request, and returns its command and a value
 /// that is passed on to `run`. Prefetches the keys of several requests at a time, so that their cache misses overlap.
@@ -281,7 +281,7 @@ pub(crate) fn run_each<'r, W>(
     mut next: impl FnMut(&mut Words<'r>) -> Option<(&'static Spec, W)>,
     mut run: impl FnMut(&mut Keyspace, &'static Spec, &[&'r [u8]], &W),
 ) {
-    let (mut words, mut group) = (Words::new(), SmallVec::<[_; PREFETCHED_REQUESTS]>::new());
+    let (mut words, mut group) = (Words::new(), SmallVec::<_, PREFETCHED_REQUESTS>::new());
     loop {
         while group.len() < PREFETCHED_REQUESTS
             && let start = words.len()

@@ -147,7 +147,7 @@ mod tests {
             history.set_count(1 << 40);
         }
         assert!(history.includes(&first));
-        let bytes = postcard::to_stdvec(&history).expect("memory takes anything");
+        let bytes = postcard::to_vec(&history).expect("memory takes anything");
         assert!(bytes.len() < 3_000, "{}", bytes.len());
     }
 }

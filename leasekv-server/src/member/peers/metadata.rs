@@ -28,7 +28,7 @@ pub(crate) const INITIAL_MEMBERS: u8 = 7;
 pub(super) const FORMER_CLUSTERS: u8 = 8;
 
 pub(super) fn write(what: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(what).expect("writing to memory cannot fail")
+    postcard::to_vec(what).expect("writing to memory cannot fail")
 }
 
 /// Decodes the value with the storage key `key`. Returns the default if the key is missing.

@@ -126,7 +126,7 @@ impl SaveSchedule {
 
     /// The time at which the next disk write is due. `None` if nothing is scheduled, or while a write is in progress.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let count = Some(self.count_due_at()).filter(|_| self.has_written);
+        let count = self.has_written.then(|| self.count_due_at());
         let next = [self.save_stamps_at, count].into_iter().flatten().min();
         next.filter(|_| !self.is_saving)
     }

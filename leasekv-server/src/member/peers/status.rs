@@ -92,7 +92,7 @@ impl Peers {
             None => Some(KeyCapacity::UNLIMITED),
         };
         let voters =
-            SmallVec::<[_; 8]>::from_iter(self.members.voters().iter().filter_map(|id| Some((*id, capacity(*id)?))));
+            SmallVec::<_, 8>::from_iter(self.members.voters().iter().filter_map(|id| Some((*id, capacity(*id)?))));
         KeyCapacity(std::array::from_fn(|at| {
             let holds = |id: Id, mib: u32| voters.iter().any(|(voter, it)| *voter == id && it.0[at] >= mib);
             let sizes = voters.iter().map(|(_, it)| it.0[at]);

@@ -66,7 +66,7 @@ struct Cluster {
 }
 
 fn encoded(value: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("writing to memory cannot fail")
+    postcard::to_vec(value).expect("writing to memory cannot fail")
 }
 
 fn words(line: &str) -> Vec<&[u8]> {

@@ -85,7 +85,7 @@ impl Users {
     /// A digest of all but the passwords.
     pub(crate) fn digest(&self) -> u32 {
         let all: Vec<(bool, &Rights)> = self.0.values().map(|user| (user.is_enabled, &*user.rights)).collect();
-        let encoded = postcard::to_stdvec(&all).expect("writing to memory cannot fail");
+        let encoded = postcard::to_vec(&all).expect("writing to memory cannot fail");
         u32::from_be_bytes(*digest(&SHA256, &encoded).as_ref().first_chunk().expect("it has 32 bytes"))
     }
 }

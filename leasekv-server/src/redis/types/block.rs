@@ -290,7 +290,7 @@ impl<L: Layout> Block<L> {
     /// The block's bytes, and the trailer by which [`Span`] finds them again. `None` if it has rows outside them.
     #[inline]
     pub(super) fn packed(&self) -> Option<(&[u8], Trailer)> {
-        Some((&self.bytes[..], trailer(self.view(), self.payload)?)).filter(|_| self.shared.is_empty())
+        self.shared.is_empty().then_some((&self.bytes[..], trailer(self.view(), self.payload)?))
     }
 }
 
@@ -408,7 +408,7 @@ impl Span {
 }
 
 /// A part of a row, while it is put together.
-pub(super) type Draft = smallvec::SmallVec<[u8; 128]>;
+pub(super) type Draft = smallvec::SmallVec<u8, 128>;
 
 /// Appends a number to a row. Each byte has seven bits of it, the lowest first. The highest bit is set in all bytes but
 /// the last.

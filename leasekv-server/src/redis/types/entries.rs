@@ -72,7 +72,7 @@ impl<'a> Entry<'a> {
 
 fn put_word(word: &[u8], to: &mut Draft) {
     put_number(word.len() as u64, to);
-    to.extend_from_slice(word);
+    to.extend(word);
 }
 
 #[inline]

@@ -16,11 +16,12 @@ use serde::{Serialize, Serializer};
 
 use super::stream::{EntryId, Row};
 use super::{Collection, Hash, List, Name, Set, SortedSet};
+use crate::encoding::{self, Decoded};
 
 type HashRow<'a> = (&'a [u8], &'a [u8], u64, u64);
 
 /// Decodes the row of a field, with the deadline that may follow it.
-fn hash_row(row: &[u8]) -> postcard::Result<(HashRow<'_>, Option<u64>)> {
+fn hash_row(row: &[u8]) -> Decoded<(HashRow<'_>, Option<u64>)> {
     let (field, rest) = postcard::take_from_bytes(row)?;
     Ok((field, (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()?))
 }
@@ -35,7 +36,9 @@ impl Serialize for Bytes<'_> {
 }
 
 fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
-    postcard::to_extend(&row, Vec::with_capacity(64)).expect("writing to memory cannot fail").into()
+    let mut bytes = Vec::with_capacity(64);
+    encoding::append(&row, &mut bytes);
+    bytes.into()
 }
 
 impl Collection {
@@ -108,7 +111,7 @@ pub(crate) type Words = Vec<Vec<u8>>;
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
 /// The TTLs of its fields need further commands: see [`field_deadline`].
-pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> postcard::Result<(&'static [u8], Vec<Words>)> {
+pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> Decoded<(&'static [u8], Vec<Words>)> {
     Ok(match tag {
         b"h" => {
             let mut fields: Vec<HashRow> =
@@ -146,7 +149,7 @@ pub(crate) fn restore_stream_requests(
     row: &[u8],
     is_first: bool,
     to_unix_ms: impl Fn(u64) -> u64,
-) -> postcard::Result<Vec<Words>> {
+) -> Decoded<Vec<Words>> {
     // Builds `command key names… rest`. `command` and `rest` are split at spaces; `names` may contain any bytes.
     let request = |command: &str, names: &[&[u8]], rest: &str| {
         let (command, rest) = (command.split(' ').map(str::as_bytes), rest.split_whitespace().map(str::as_bytes));

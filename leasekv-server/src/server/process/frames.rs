@@ -18,6 +18,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::checksums;
+use crate::encoding::{self, DecodeError};
 use crate::member::peers::former::removal_response;
 use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate, TimeReport};
 use crate::member::{Batch, forwarding};
@@ -105,7 +106,7 @@ pub(crate) fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut V
     to.extend_from_slice(&VERSION.to_le_bytes());
     write_unchecked(to, |to| {
         let start = to.len();
-        encode(&(hello, version, history, state, log, address.as_deref().unwrap_or_default(), lineage), to);
+        encoding::append(&(hello, version, history, state, log, address.as_deref().unwrap_or_default(), lineage), to);
         checksums::append(start, to);
         to.extend_from_slice(HELLO_TRAILER);
     });
@@ -128,7 +129,7 @@ pub(crate) fn write_response(response: &Response, to: &mut Vec<u8>) {
     write_unchecked(to, |to| match response {
         Response::Answer(answer, time) => {
             let start = to.len();
-            encode(&(0_u8, answer, time), to);
+            encoding::append(&(0_u8, answer, time), to);
             checksums::append(start, to);
             to.extend_from_slice(ANSWER_TRAILER);
         }
@@ -140,7 +141,7 @@ pub(crate) fn write_response(response: &Response, to: &mut Vec<u8>) {
 /// The data of a [`Response::Dismissal`].
 fn dismissal() -> Vec<u8> {
     let mut data = vec![0];
-    encode(&removal_response(), &mut data);
+    encoding::append(&removal_response(), &mut data);
     [&data, DISMISSAL_TRAILER].concat()
 }
 
@@ -163,11 +164,11 @@ pub(crate) fn read_response(frame: &[u8]) -> Result<Option<Response>, String> {
 /// Writes a [`Frame::Message`].
 pub(crate) fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
     write_checked(0, to, |to| {
-        encode(message, to);
+        encoding::append(message, to);
         if let Body::Snapshot(part) = &message.body
             && let Some(configuration) = &part.configuration
         {
-            encode(configuration, to);
+            encoding::append(configuration, to);
         }
     });
 }
@@ -175,22 +176,22 @@ pub(crate) fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
 /// Writes a [`Frame::StatusUpdate`].
 pub(crate) fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     write_checked(STATUS_FLAG, to, |to| {
-        encode(&(update.moment, update.state), to);
+        encoding::append(&(update.moment, update.state), to);
         // The further fields are optional, so each must be written whenever a later one is. Term 0 means that no failover
         // is requested.
         if update.disk != DiskState::Works || update.key_capacity.is_some() {
-            encode(&(update.failover_term.unwrap_or(0), update.disk), to);
+            encoding::append(&(update.failover_term.unwrap_or(0), update.disk), to);
         } else if let Some(term) = &update.failover_term {
-            encode(term, to);
+            encoding::append(term, to);
         }
-        update.key_capacity.iter().for_each(|capacity| encode(capacity, to));
+        update.key_capacity.iter().for_each(|capacity| encoding::append(capacity, to));
     });
 }
 
 /// Writes a [`Frame::Forwarded`].
 pub(crate) fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
     write_checked(FORWARDED_FLAG, to, |to| {
-        *to = message.encode(std::mem::take(to)).expect("writing to memory cannot fail");
+        message.encode(to);
     });
 }
 
@@ -264,11 +265,6 @@ fn length_field(length: usize, flag: u32) -> [u8; 4] {
     (u32::try_from(length).expect("a frame is smaller than 4 GiB") | flag).to_le_bytes()
 }
 
-fn encode(what: &impl Serialize, to: &mut Vec<u8>) {
-    let bytes = std::mem::take(to);
-    *to = postcard::to_extend(what, bytes).expect("writing to memory cannot fail");
-}
-
 /// Reads the version at the beginning of a connection. Returns `None` if it has not arrived yet.
 ///
 /// # Errors
@@ -331,7 +327,7 @@ fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String
     postcard::take_from_bytes(bytes).map_err(|error| undecodable(bytes, &error))
 }
 
-fn undecodable(bytes: &[u8], error: &postcard::Error) -> String {
+fn undecodable(bytes: &[u8], error: &DecodeError) -> String {
     format!("{} bytes that cannot be decoded: {error}", bytes.len())
 }
 

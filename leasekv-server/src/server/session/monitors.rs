@@ -25,7 +25,7 @@ pub(crate) struct Monitors {
 /// The `MONITOR` output for one request, one command called by a script, or all commands of one transaction.
 #[derive(Debug)]
 pub(super) struct Lines {
-    pub(super) texts: SmallVec<[Vec<u8>; 1]>,
+    pub(super) texts: SmallVec<Vec<u8>, 1>,
     /// Which monitors may see these lines.
     pub(super) viewers: Viewers,
     /// The ID of the connection that sent the request. If the sender is itself a monitor, it has already received the

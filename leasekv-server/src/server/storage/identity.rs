@@ -253,7 +253,7 @@ impl Identity {
         // - The member has neither a log nor a vote, and the new list does not make it the only member.
         // - No list is stored, and the given list includes all known members.
         if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
-            return Ok(Some(postcard::to_stdvec(&given).expect("writing to memory cannot fail")));
+            return Ok(Some(postcard::to_vec(&given).expect("writing to memory cannot fail")));
         }
         let known: Vec<String> = known.iter().map(Id::to_string).collect();
         Err(format!(

@@ -9,7 +9,7 @@ use std::fmt;
 use jiff::civil::{Date, Time};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 use super::requests::Position;
 use crate::redaction::shown;
@@ -84,9 +84,9 @@ impl Moment {
         } else if let Some(seconds) = text.strip_prefix('@') {
             read_unix_time(seconds)
         } else if let Some(span) = text.parse::<Span>().ok().filter(is_past) {
-            now.to_zoned(TimeZone::UTC).checked_add(span).ok().map(|time| time.timestamp())
+            now.to_zoned_datetime(TimeZone::UTC).checked_add(span).ok().map(|time| time.timestamp())
         } else if let Ok(time) = text.parse() {
-            if text.contains('[') && text.parse::<Zoned>().is_err() && !jiff::tz::db().is_definitively_empty() {
+            if text.contains('[') && text.parse::<ZonedDateTime>().is_err() && !jiff::tz::db().is_definitively_empty() {
                 return Err(
                     "the time zone in brackets is unknown on this machine, or does not match the offset".to_owned()
                 );

@@ -237,9 +237,9 @@ pub(super) fn describe_exit(run: &RecordedRun<'_>, cause: &Diagnosis) -> Option<
         Some(exception) => {
             let number = run.code.locations(exception.stack).first()?.line;
             let printed: [_; 2] = stderr::split(&cause.quote).into();
-            Some(format!("; it was raised at {}", line(exception.stack)?)).filter(|_| {
-                !printed.into_iter().any(|text| stderr::location(text).is_some_and(|location| location.line == number))
-            })
+            let is_printed =
+                printed.into_iter().any(|text| stderr::location(text).is_some_and(|location| location.line == number));
+            (!is_printed).then_some(format!("; it was raised at {}", line(exception.stack)?))
         }
         None => exit.map(|location| format!("; it exited at {location}")),
     }

@@ -285,7 +285,7 @@ impl<'a> RecordedRun<'a> {
                 && read.time <= previous.time + REACTION_TIME
                 && between.all(|probe| probe.order > read.order || self.is_in_reading_function(probe, read))
         });
-        Some(read).filter(|_| !is_batch)
+        (!is_batch).then_some(read)
     }
 
     /// The replica that a datagram names as its sender.

@@ -92,7 +92,7 @@ impl Stall {
     /// Describes when the statement that a blocker skips last ran. The text names the replica if it is not the
     /// blocker's, or if other replicas still run the statement.
     pub(super) fn remark(self, run: &RecordedRun<'_>, blocker: &Blocker<'_>) -> String {
-        let id = Some(blocker.point.id).filter(|_| self.anywhere().runs(run, blocker.skipped));
+        let id = self.anywhere().runs(run, blocker.skipped).then_some(blocker.point.id);
         let last = Stall { id, ..self }.last_run(run, blocker.skipped);
         let mut text = last.map_or_else(|| "never ran".to_owned(), |last| format!("last ran at {}", seconds(last.0)));
         let other = last.map(|last| last.1).filter(|id| *id != blocker.point.id);

@@ -13,7 +13,7 @@ const KEY_OVERHEAD_BYTES: usize = 192;
 const READER_BYTES: usize = 2 * size_of::<ConnectionId>();
 
 /// The clients that have read a key, sorted by ID. Some of them may have stopped tracking since.
-pub(super) type Readers = SmallVec<[ConnectionId; 2]>;
+pub(super) type Readers = SmallVec<ConnectionId, 2>;
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
@@ -46,7 +46,7 @@ impl Table {
             self.name_bytes += key.len();
             self.items += 1;
             self.by_serial.insert(self.next_serial, Key::clone(&key));
-            self.by_name.insert(key, (self.next_serial, Readers::from_slice(&[reader])));
+            self.by_name.insert(key, (self.next_serial, Readers::from([reader])));
             self.next_serial += 1;
             return;
         };

@@ -35,7 +35,7 @@ impl Keyspace {
         requests: impl Iterator<Item = (&'s Spec, impl AsRef<[&'w [u8]]>)>,
     ) {
         let mut items: Option<&Items> = None;
-        let mut hashes = SmallVec::<[u64; 2 * PREFETCHED_REQUESTS]>::new();
+        let mut hashes = SmallVec::<u64, { 2 * PREFETCHED_REQUESTS }>::new();
         // Returns whether the database is too small.
         let mut add = |spec: &Spec, args: &[&[u8]]| {
             let (named, args) = split_prefix(args);

@@ -20,7 +20,7 @@ pub(super) const MAX_PATCHES: usize = 1 << 14;
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// For each hash under which a key has changed, all items that had this hash.
-    pub(super) items: HashMap<u64, SmallVec<[Item; 1]>, BuildHasherDefault<FxHasher>>,
+    pub(super) items: HashMap<u64, SmallVec<Item, 1>, BuildHasherDefault<FxHasher>>,
     /// Small changes of large strings and of hashes, in order. They happened before any change of their hash in `items`.
     pub(super) patches: Vec<Patch>,
     /// What the first FLUSHDB or FLUSHALL has removed. Later changes need no record, because putting this back undoes
@@ -42,7 +42,7 @@ pub(super) enum OldPart {
     String {
         /// Where `bytes` belong. It is at most `len`.
         offset: usize,
-        bytes: SmallVec<[u8; 16]>,
+        bytes: SmallVec<u8, 16>,
         /// The length of the whole string.
         len: usize,
         expiry_ms: Option<u64>,

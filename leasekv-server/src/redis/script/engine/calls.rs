@@ -19,7 +19,7 @@ use crate::redis::table::Spec;
 const MAX_KEPT_REPLY_BYTES: usize = 64 << 10;
 
 /// The arguments that are numbers, as text. A space follows each.
-type Numbers = SmallVec<[u8; 128]>;
+type Numbers = SmallVec<u8, 128>;
 
 /// Makes `redis.call`, which raises errors, or `redis.pcall`, which returns them.
 pub(super) fn function(state: &MeteredLua, context: &Rc<Context>, raises: bool) -> mlua::Result<mlua::Function> {
@@ -72,7 +72,7 @@ fn format_numbers(stack: &Stack<'_>, to: &mut Numbers) -> Result<(), &'static st
             Item::Number(number) => number,
             _ => return Err(WRONG_ARGUMENT),
         };
-        shortest::with_text(number, |text| to.extend_from_slice(text));
+        shortest::with_text(number, |text| to.extend(text));
         to.push(b' ');
     }
     Ok(())
@@ -80,7 +80,7 @@ fn format_numbers(stack: &Stack<'_>, to: &mut Numbers) -> Result<(), &'static st
 
 fn run(stack: &Stack<'_>, numbers: &[u8], context: &Context, reply: &mut Reply<'_>) -> Result<(), ScriptError> {
     let (meter, mut numbers) = (stack.meter(), numbers.split(|&byte| byte == b' '));
-    let mut words = SmallVec::<[&[u8]; 32]>::new();
+    let mut words = SmallVec::<&[u8], 32>::new();
     words.extend(stack.items().map(|item| match item {
         Item::String(text) => text,
         _ => numbers.next().expect("each number has its text"),

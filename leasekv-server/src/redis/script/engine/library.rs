@@ -169,7 +169,7 @@ fn json_with(args: &Arguments, context: &Context) -> Result<MultiValue> {
     let shared = host.json.replace(stored.unwrap_or_default());
     let values = (3..=args.count()).map(|position| args.get(position).clone());
     let result = function(&Arguments::new(args.lua, name, values.collect()), host);
-    let stored = postcard::to_stdvec(&host.json.replace(shared)).expect("settings can be encoded");
+    let stored = postcard::to_vec(&host.json.replace(shared)).expect("settings can be encoded");
     instance.raw_set(1, args.lua.create_string(stored)?)?;
     result
 }

@@ -24,7 +24,7 @@ const LAST: LogId = LogId { term: Term(2), index: Index(900) };
 /// Builds a value with private fields from a tuple of them. An enum is its variant's number, followed by its fields.
 fn built<T: DeserializeOwned>(fields: impl Serialize) -> T {
     let mut bytes = Vec::new();
-    encode(&fields, &mut bytes);
+    encoding::append(&fields, &mut bytes);
     let (value, rest) = take(&bytes).expect("the fields of that type");
     assert!(rest.is_empty());
     value
@@ -203,7 +203,7 @@ fn the_handshakes_and_responses_of_releases_without_checksums_are_too_old() {
     let opening = written(|to| write_opening(&HELLO, &handshake(), to));
     let frame = data(&opening, OPENING_BYTES);
     // Each of those releases has sent more of today's fields.
-    for end in written(|to| encode(&HELLO, to)).len()..=frame.len() - checksums::BYTES - HELLO_TRAILER.len() {
+    for end in written(|to| encoding::append(&HELLO, to)).len()..=frame.len() - checksums::BYTES - HELLO_TRAILER.len() {
         assert_eq!(read_hello(&frame[..end]), Ok((HELLO, None)));
     }
     let response = written(|to| write_response(&responses()[0], to));
@@ -270,7 +270,7 @@ fn no_changed_bit_of_a_handshake_is_believed_or_taken_for_an_old_release() {
 fn garbage_is_an_error() {
     assert!(version(b"GET / HTTP/1.1").is_err());
     assert_eq!(version(&MAGIC[..5]), Ok(None));
-    let bytes = written(|to| encode(&raft_messages().next().expect("an append"), to));
+    let bytes = written(|to| encoding::append(&raft_messages().next().expect("an append"), to));
     assert!((0..bytes.len()).all(|end| take::<Message<Batch>>(&bytes[..end]).is_err()));
     for seed in 0..=255_u8 {
         // These bytes may be valid by chance, but decoding them must not panic.

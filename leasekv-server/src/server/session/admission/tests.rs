@@ -336,11 +336,11 @@ fn a_stalled_client_is_refused_only_for_lack_of_memory() {
 
 #[test]
 fn the_standalone_port_catches_up_for_what_depends_on_other_members() {
-    let standalone = |reads, is_subscribed| {
+    let standalone = |reads, is_subscribed: bool| {
         client(|it| {
             (it.is_standalone, it.protocol) = (true, Protocol::Resp3);
             add_reads(it, reads);
-            it.subscriptions.channels.extend(Some(Arc::from(&b"news"[..])).filter(|_| is_subscribed));
+            it.subscriptions.channels.extend(is_subscribed.then(|| Arc::from(&b"news"[..])));
         })
     };
     for (reads, is_subscribed, lines, expected) in [

@@ -91,7 +91,7 @@ impl Transaction {
         if self.is_aborted {
             return Err(ABORTED);
         }
-        let mut args = Args::from_slice(&[b"exec", &self.packed]);
+        let mut args = Args::from([&b"exec"[..], &self.packed]);
         if !watches.is_empty() {
             args.push(watches);
         }
@@ -109,7 +109,7 @@ impl Transaction {
             && self.needs_entry
             && self.packed.len() + self.padding_bytes <= MAX_SHORT_BYTES.min(keyspace.limits().outcome_bytes)
             && SHORT_EXEC.exists_in(keyspace.clock().log_version());
-        is_short.then(|| (&SHORT_EXEC, Args::from_slice(&[SHORT_EXEC.name.as_bytes(), &self.packed])))
+        is_short.then(|| (&SHORT_EXEC, Args::from([SHORT_EXEC.name.as_bytes(), &self.packed])))
     }
 
     /// Replaces each [server command](is_server_command). `replace` appends the packed replacement to the buffer, and

@@ -89,7 +89,7 @@ pub(crate) fn show_transaction(caller: &mut Caller<'_>, lines: Vec<Vec<u8>>, sha
 /// Shows lines for the caller's own request. If the caller is a monitor, it gets them directly, because its connection
 /// is not in `shared.connections` while it is being served.
 fn show_for_caller(
-    texts: SmallVec<[Vec<u8>; 1]>,
+    texts: SmallVec<Vec<u8>, 1>,
     transaction: Option<(HasRun, Time)>,
     caller: &mut Caller<'_>,
     shared: &mut Shared,

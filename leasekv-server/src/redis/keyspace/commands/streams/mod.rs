@@ -105,9 +105,9 @@ fn edit_consumer(
 }
 
 fn write_id(id: EntryId, reply: &mut Reply) {
-    let mut text = smallvec::SmallVec::<[u8; 64]>::from_slice(itoa::Buffer::new().format(id.0).as_bytes());
+    let mut text = smallvec::SmallVec::<u8, 64>::from(itoa::Buffer::new().format(id.0).as_bytes());
     text.push(b'-');
-    text.extend_from_slice(itoa::Buffer::new().format(id.1).as_bytes());
+    text.extend(itoa::Buffer::new().format(id.1).as_bytes());
     reply.bulk(&text);
 }
 
