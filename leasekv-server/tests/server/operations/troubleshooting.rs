@@ -258,17 +258,17 @@ fn a_wrong_advertised_address_is_corrected_by_a_restart() {
 #[test]
 fn members_that_have_swapped_their_addresses_connect_once_that_is_undone() {
     let mut cluster = Cluster::with_data(3, &[]);
-    let swap = |cluster: &mut Cluster| {
-        [1, 2].into_iter().for_each(|position| _ = cluster.terminate(position));
-        let [first, second, spare] = [1, 2, 9].map(|position| cluster.data_dir(position));
-        [(&first, &spare), (&second, &first), (&spare, &second)]
-            .into_iter()
-            .for_each(|(from, to)| fs::rename(from, to).expect("a directory"));
-        [1, 2].into_iter().for_each(|position| cluster.restart(position));
+    // All three move, because a member that has kept its address would let the others announce their new ones.
+    let rotate = |cluster: &mut Cluster, [first, second, third]: [usize; 3]| {
+        (0..3).for_each(|position| _ = cluster.terminate(position));
+        for [to, from] in [9, first, second, third, 9].map(|position| cluster.data_dir(position)).array_windows() {
+            fs::rename(from, to).expect("a directory");
+        }
+        (0..3).for_each(|position| cluster.restart(position));
     };
-    swap(&mut cluster);
+    rotate(&mut cluster, [0, 1, 2]);
     cluster.await_log(0, "its connection is meant for member ");
-    swap(&mut cluster);
+    rotate(&mut cluster, [2, 1, 0]);
     cluster.assert_works();
 }
 
