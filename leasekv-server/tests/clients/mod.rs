@@ -167,7 +167,7 @@ fn python_modules(mut python: Command, modules: &[&str]) -> Need {
 }
 
 fn node_packages(packages: &[&str]) -> Need {
-    let find = "process.argv.slice(1).forEach((name) => require.resolve(name))";
+    let find = "process.argv.slice(1).forEach((name) => fs.accessSync(`${process.env.NODE_PATH}/${name}`))";
     Need::probe(&format!("Node's {}", packages.join(", ")), interpreter("node").args(["-e", find]).args(packages))
 }
 
