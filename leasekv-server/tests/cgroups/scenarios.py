@@ -432,6 +432,20 @@ def subscribers_stall(trial: Trial) -> None:
 
 
 @scenario
+def monitors_stall(trial: Trial) -> None:
+    """The requests of one turn make more lines than the member can hold."""
+    cluster, crowd = trial.start()
+    fill(crowd, LONG_STRINGS, 0.9)
+    server = cluster.await_leader()
+    for _ in range(400):
+        crowd.add(server, pipeline(["MONITOR"]), standalone=False, reads=False, is_complete=False)
+    crowd.work(1)
+    clients = [crowd.add(server, pipeline(["ECHO", "e" * 500]) * 100) for _ in range(100)]
+    crowd.finish(clients, "ECHO")
+    require_served(clients, "ECHO")
+
+
+@scenario
 def limit_is_raised(trial: Trial) -> None:
     cluster, crowd = trial.start()
     filling = fill_until_refused(crowd)

@@ -328,6 +328,13 @@ impl Connections {
         self.table.get_mut(index)?.take()
     }
 
+    /// Updates the total memory use after a connection has changed in place.
+    pub(crate) fn measure(&mut self, id: u64) {
+        if let Some(connection) = self.take(Self::index_of(id)) {
+            self.put_back(connection);
+        }
+    }
+
     /// Returns a connection to the table after `take`, and updates the total memory use of all clients.
     pub(crate) fn put_back(&mut self, mut connection: Box<Connection>) {
         let now = connection.buffer_usage(self.unsent_bytes);

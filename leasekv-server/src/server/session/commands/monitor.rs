@@ -168,6 +168,8 @@ fn send(lines: &Lines, shared: &mut Shared) {
             && (lines.viewers == Viewers::All || connection.client().is_some_and(Client::is_operator))
         {
             budget.deliver(connection, |client, output| client.push_message(output, |reply| reply.encoded(text)));
+            // The next request gets a new budget, long before the end of the turn measures this connection.
+            shared.connections.measure(*id);
         }
     }
     monitors.slow = budget.slow;
