@@ -6,7 +6,7 @@
 //! Memory has two limits. The *working memory* is a count of what the request holds, with a limit that follows from
 //! `--max-memory`. But the count misses some things, such as the old values that are kept to undo the request, and the
 //! process may have less memory left. So a request also stops when the measured size of the process
-//! nears its limit. What a request adds to the keys stays, so growth stops earlier, at a [`Threshold`].
+//! nears its limit. What a request adds to the keys stays, so growth stops earlier, at a `Threshold`.
 
 use std::cell::Cell;
 use std::fmt;

@@ -13,7 +13,7 @@
 //! A flush is undone from the keys as they were before its log entry, which lack all other writes in that entry. So a
 //! request that flushes must come first in its entry. If it follows other writes, the trial *defers* it: it leaves no
 //! trace, and the caller runs it again in a later trial. Only running a script shows whether it flushes, so a script or
-//! a transaction is undone afterwards. The trial also defers a [bulk removal](Keyspace::is_bulk_removal), which the caller
+//! a transaction is undone afterwards. The trial also defers a bulk removal (`Keyspace::is_bulk_removal`), which the caller
 //! then logs without a trial.
 
 use std::ops::Range;
