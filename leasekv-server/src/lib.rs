@@ -14,6 +14,7 @@
 //! | `budget` | limits that the simulation lowers | no |
 //! | `line_limit` | bounds the rate of the log's lines | no |
 //! | `buffer` | appends to large byte buffers | no |
+//! | `encoding` | short names for `postcard` | no |
 //! | `trie` | an ordered map that is cheap to copy | no |
 //! | `rope` | a sequence that is cheap to copy | no |
 //! | [`redis`] | Redis requests, replies and the keyspace | no |

@@ -7,6 +7,7 @@
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `progress` | measures how long requests have waited for a commit |
+//! | `transfers` | the state of `receiving` and `sending` |
 //! | `core` | the state that all components share: the log, the keyspace, and who leads |
 //! | `snapshot_room` | postpones entries that would not fit into memory beside a snapshot |
 //! | `receiving` | frees a follower's keys if the leader's snapshot does not fit beside them |
@@ -34,6 +35,7 @@ mod receiving;
 mod sending;
 mod snapshot_room;
 mod store;
+mod transfers;
 mod transit;
 
 pub(super) use self::core::{Core, Leadership};

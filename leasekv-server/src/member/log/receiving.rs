@@ -23,42 +23,13 @@
 use ::log::info;
 
 use super::core::Core;
+use super::transfers::Keys;
 use crate::member::peers::handshake::DiskState;
 use crate::redis::Keyspace;
 use crate::redis::keyspace::Shortage;
-use leasekv::consensus::LogId;
 
 /// The room is short below the memory limit divided by this. With the reserve, that covers the parts in flight.
 const ROOM_DIVISOR: usize = 16;
-
-/// The state of a member's keys.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Keys {
-    #[default]
-    Present,
-    /// The keys were freed when the log ended at `log_end`.
-    Freed {
-        log_end: LogId,
-    },
-    /// The rest of the snapshot is only counted, to tell the operator what it needs.
-    Counting {
-        log_end: LogId,
-        shortage: Shortage,
-    },
-    TooLarge(Shortage),
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Receiving {
-    pub(super) keys: Keys,
-    /// The size of the present snapshot's parts that were loaded.
-    loaded_bytes: usize,
-    /// Whether the next part waits until the copies of the old keys are gone.
-    pub(super) awaits_copies: bool,
-    /// Makes the member free its keys for every snapshot.
-    #[cfg(test)]
-    pub always_frees: bool,
-}
 
 impl Core {
     /// Loads the parts of a snapshot that have arrived, as far as there is memory. After the last part, the snapshot

@@ -12,14 +12,14 @@
 //!
 //! While the room is short, any member also keeps only a short log for lagging followers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::log::warn;
 
 use super::core::Core;
+use super::transfers::Attempts;
 use crate::redis::request_limits::ProcessMemory;
-use leasekv::consensus::{FollowerLag, Term, Time};
+use leasekv::consensus::{FollowerLag, Time};
 use leasekv::id::Id;
 
 /// The room is short below the memory limit divided by this. That must be well before writes are refused.
@@ -32,25 +32,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(64);
 const MAX_DELAY: Duration = Duration::from_secs(2);
 /// A pause ends once the log has not grown for this long.
 const QUIET_TIME: Duration = Duration::from_secs(1);
-
-/// The followers that have not caught up with this leader.
-#[derive(Debug, Default)]
-pub(crate) struct Sending {
-    term: Term,
-    followers: BTreeMap<Id, Attempts>,
-}
-
-/// The attempts to bring one follower up to date.
-#[derive(Clone, Copy, Debug, Default)]
-struct Attempts {
-    /// The room of the process when the present attempt began; `None` if there is no attempt.
-    room_before: Option<isize>,
-    /// The pause after the last abort, and its end.
-    pause: Duration,
-    paused_until: Time,
-    /// A memory limit with which the last abort would not have been necessary.
-    sufficient_limit: Option<usize>,
-}
 
 impl Core {
     /// Aborts and resumes the transfers of snapshots, and bounds the log. Call this before each compaction.

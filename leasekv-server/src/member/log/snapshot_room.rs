@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::batch::Record;
 use super::core::Core;
-use super::receiving::Keys;
+use super::transfers::Keys;
 use leasekv::consensus::Time;
 
 const MAX_WAIT: Duration = Duration::from_secs(20);

@@ -35,8 +35,8 @@ use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
 use crate::server::process::tls::Tls;
-use crate::server::session::client_budget::UnsentBytes;
 use crate::server::session::connections::{Connection, Connections, Remote, SlotKind};
+use crate::server::session::unsent::UnsentBytes;
 use crate::server::session::{Shared, greeting, slots};
 use leasekv::consensus::Time;
 

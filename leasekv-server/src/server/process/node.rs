@@ -18,6 +18,7 @@
 //!   cannot restore them.
 
 mod boot_clock;
+mod reloading;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +30,7 @@ use log::{Level, error, info, log, warn};
 use self::boot_clock::BootClock;
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
+use super::machine::MemoryLimits;
 use super::memory::Gauge;
 use super::problem::{DISK_HANGS_AFTER, Problem};
 use super::readiness::{Facts, Role, level_of};
@@ -43,7 +45,6 @@ use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::identity::{self, Identity};
-use crate::server::storage::replay::reloading;
 use leasekv::consensus::{Envelope, Index, LogId, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
@@ -163,13 +164,20 @@ impl Node {
         let has_synced = Arc::new(AtomicBool::new(false));
         let synced = Arc::clone(&has_synced);
         let (woken, wakes) = sync_channel(1);
-        let (directory, recovered) =
-            Directory::open_with_limits(&settings.data, settings.disk_reserve, retention, &identity, move || {
+        let gauge = || Gauge::new(MemoryLimits::read()).map(|gauge| Arc::new(gauge) as _);
+        let (directory, recovered) = Directory::open_with_limits(
+            &settings.data,
+            settings.disk_reserve,
+            retention,
+            &identity,
+            gauge,
+            move || {
                 // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
                 let _ = woken.try_send(());
                 synced.store(true, Ordering::Relaxed);
                 wake();
-            })?;
+            },
+        )?;
         let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;

@@ -19,13 +19,11 @@
 //! Otherwise subscriptions, which never drain, would stop all replies. `--max-buffers` also limits each, except blocked requests.
 
 use super::connections::BufferUsage;
+use super::unsent::UnsentBytes;
 use crate::member::may_wait;
 use crate::redis::Spec;
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 
-/// Linux lets a socket's send buffer grow to this size by default.
-const USUAL_UNSENT_BYTES: usize = 4 << 20;
-const MIN_UNSENT_BYTES: usize = 16 << 10;
 /// The member's memory for each key of a blocked request, as measured.
 const WAITER_KEY_BYTES: usize = 320;
 /// A blocked request with this many arguments is never refused. `--max-clients` bounds the memory of all such requests.
@@ -74,35 +72,9 @@ impl ClientBudget {
         self.beside(usage.bytes())
     }
 
-    /// The unsent bytes that the kernel may hold for each of `clients`, which together get an eighth of the budget. It is a
-    /// power of two, so that it rarely changes.
+    /// The unsent bytes that the kernel may hold for each of `clients`, which together get an eighth of the budget.
     pub(crate) fn unsent_bytes(self, clients: usize) -> UnsentBytes {
-        let bytes = (self.bytes / 8 / clients.max(1)).clamp(MIN_UNSENT_BYTES, USUAL_UNSENT_BYTES);
-        UnsentBytes(1 << bytes.ilog2())
-    }
-}
-
-/// A limit for the bytes that a socket has accepted, but not sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct UnsentBytes(u32);
-
-impl UnsentBytes {
-    pub(crate) const USUAL: UnsentBytes = UnsentBytes(USUAL_UNSENT_BYTES as u32);
-
-    /// The value for `TCP_NOTSENT_LOWAT`, where 0 selects the system's setting.
-    pub(crate) fn option_value(self) -> u32 {
-        if self == UnsentBytes::USUAL { 0 } else { self.0 }
-    }
-
-    /// The most bytes that stay in the server because of this limit.
-    pub(crate) fn displaced(self) -> usize {
-        USUAL_UNSENT_BYTES - self.0 as usize
-    }
-}
-
-impl Default for UnsentBytes {
-    fn default() -> UnsentBytes {
-        UnsentBytes::USUAL
+        UnsentBytes::near(self.bytes / 8 / clients.max(1))
     }
 }
 

@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::client::Client;
-use super::client_budget::UnsentBytes;
 use super::closings::Closings;
 use super::monitors::Monitors;
+use super::unsent::UnsentBytes;
 use crate::redis::rights::Users;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};

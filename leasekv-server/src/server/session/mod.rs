@@ -8,6 +8,7 @@
 //! | [`client`] | the state of a client's connection |
 //! | `monitors` | the clients that have sent `MONITOR`, and the output that is queued for them |
 //! | `closings` | logs why connections are closed |
+//! | [`unsent`] | the limit for a socket's unsent bytes |
 //! | [`connections`] | the connections that clients and other members have opened |
 //! | [`client_budget`] | the budget for the memory that clients make the server hold |
 //! | [`delays`] | the samples of the latency monitor (`LATENCY`) |
@@ -40,5 +41,6 @@ mod monitors;
 pub(crate) mod serving;
 mod shared;
 pub(crate) mod slots;
+pub(crate) mod unsent;
 
 pub(crate) use shared::Shared;

@@ -10,11 +10,9 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`marker`] | records which entry is being replayed, so that the next process can report it |
-//! | [`reloading`] | reads the keys again for a running member that has freed them |
 //! | [`skipping`] | `--skip-entry`: finds the entries, and describes them |
 
 pub(crate) mod marker;
-pub(crate) mod reloading;
 pub(crate) mod skipping;
 
 use std::collections::BTreeSet;
@@ -25,9 +23,8 @@ use super::identity::Identity;
 use crate::member::{ApplyObserver, Batch, Recovered, run_without_replies};
 use crate::redis::Keyspace;
 use crate::redis::keyspace::Shortage;
+use crate::redis::request_limits::ProcessMemory;
 use crate::server::config::fatal::Fatal;
-use crate::server::process::machine::MemoryLimits;
-use crate::server::process::memory::Gauge;
 use leasekv::consensus::snapshot::{Restorable, SnapshotState};
 use leasekv::consensus::{Index, LogId};
 use leasekv::stored::opening::{self, Recoverable, RecoveryOptions};
@@ -57,8 +54,18 @@ impl<'m> Replay<'m> {
     }
 
     /// Makes the replay watch the memory of the process. The caller must then [check](Self::check_memory) the result.
-    pub(super) fn watch_memory(&mut self) {
-        self.keyspace.set_process_memory(Gauge::new(MemoryLimits::read()).map(|gauge| Arc::new(gauge) as _), false);
+    pub(super) fn watch_memory(&mut self, process: Option<Arc<dyn ProcessMemory>>) {
+        self.keyspace.set_process_memory(process, false);
+    }
+
+    /// A replay into `empty` that ignores the entries after `through`.
+    pub(crate) fn through(through: Index, empty: Keyspace) -> Replay<'m> {
+        Replay { through, ..Replay::new(empty) }
+    }
+
+    /// The keys, unless they have not fitted into memory.
+    pub(crate) fn into_keyspace(self) -> Result<Keyspace, Shortage> {
+        self.shortage.map_or(Ok(self.keyspace), Err)
     }
 
     /// Fails if the keys have not fitted into memory. The error names the end of the log, because an operator who drops

@@ -4,10 +4,12 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Recovered};
+use crate::redis::request_limits::ProcessMemory;
 use crate::server::config::fatal::Fatal;
 use crate::server::config::safeguards::Retention;
 use crate::server::storage::disk_space::DiskSpace;
@@ -58,6 +60,7 @@ impl Directory {
         _: Option<u64>,
         _: Retention,
         _: &Identity,
+        _: fn() -> Option<Arc<dyn ProcessMemory>>,
         _: impl Fn(),
     ) -> Result<(Directory, Option<Recovered>), Fatal> {
         Err("a simulated server has no files".to_owned().into())

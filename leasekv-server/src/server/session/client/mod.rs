@@ -421,8 +421,8 @@ impl Client {
     }
 
     /// Saves the arguments of a blocking request, so that [`change_rights`](Self::change_rights) can check it again.
-    pub(super) fn note_blocking(&mut self, spec: &Spec, args: &[&[u8]]) {
-        self.backlog.waiter_bytes = super::client_budget::waiter_bytes(spec, args);
+    pub(super) fn note_blocking(&mut self, args: &[&[u8]], waiter_bytes: usize) {
+        self.backlog.waiter_bytes = waiter_bytes;
         if self.user.is_some() {
             pack(args, &mut self.backlog.blocking_request);
         }

@@ -27,6 +27,7 @@ use crate::redis::transaction::CATCH_UP;
 use crate::redis::{Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
 use crate::server::session::client::{Client, PendingRequest};
+use crate::server::session::client_budget::waiter_bytes;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
@@ -162,7 +163,8 @@ fn enqueue_and_submit(
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
     if blocking_bytes.is_some() {
-        client.note_blocking(spec, split_prefix(args).1);
+        let args = split_prefix(args).1;
+        client.note_blocking(args, waiter_bytes(spec, args));
     }
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),

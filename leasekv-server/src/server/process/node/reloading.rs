@@ -7,12 +7,12 @@ use std::io::ErrorKind;
 
 use log::info;
 
-use super::Replay;
 use crate::member::{Batch, Member};
 use crate::redis::Keyspace;
 use crate::redis::keyspace::Shortage;
 use crate::server::process::system::{self, Directory};
 use crate::server::storage::identity::Identity;
+use crate::server::storage::replay::Replay;
 use leasekv::consensus::Index;
 use leasekv::disk::{self, Failure};
 use leasekv::stored::opening::{self, Applying, RecoveryOptions};
@@ -22,7 +22,7 @@ use leasekv::stored::opening::{self, Applying, RecoveryOptions};
 /// # Errors
 ///
 /// If the member cannot hold its keys, or cannot read them.
-pub(crate) fn advance(member: &mut Member, identity: &Identity, directory: &Directory) -> Result<(), Failure> {
+pub(super) fn advance(member: &mut Member, identity: &Identity, directory: &Directory) -> Result<(), Failure> {
     if let Some(shortage) = member.shortage() {
         return Err(cannot_hold(shortage, directory));
     }
@@ -38,12 +38,12 @@ fn read(empty: Keyspace, through: Index, identity: &Identity, directory: &Direct
     let unreadable = |problem: String| failure("read the keys again", ErrorKind::InvalidData, problem, directory);
     let RecoveryOptions { owner, members, .. } = identity.starting();
     let (files, owner) = system::own_files(&directory.space.directory, owner);
-    let options = RecoveryOptions { owner, members, store: Replay { through, ..Replay::new(empty) }, log_bytes: 0 };
+    let options = RecoveryOptions { owner, members, store: Replay::through(through, empty), log_bytes: 0 };
     let (_, contents) = opening::recover::<_, Batch, _>(files, disk::Settings::default(), options, Applying::All)
         .map_err(|error| unreadable(error.to_string()))?;
     let recovered = contents.recovered.filter(|it| it.consensus.last_index() >= through);
     let replay = recovered.ok_or_else(|| unreadable(format!("the log ends before entry {through}")))?.store;
-    replay.shortage.map_or(Ok(replay.keyspace), |shortage| Err(cannot_hold(shortage, directory)))
+    replay.into_keyspace().map_err(|shortage| cannot_hold(shortage, directory))
 }
 
 fn cannot_hold(shortage: Shortage, directory: &Directory) -> Failure {
