@@ -204,7 +204,9 @@ impl Clients {
 
     pub(crate) fn add_direct(&mut self, connection: ConnectionId) {
         debug_assert!(!self.replies.is_closed(connection), "a closed connection must not get new waiting requests");
-        self.table.entries.entry(connection).or_default().direct += 1;
+        let client = self.table.entries.entry(connection).or_default();
+        assert_eq!(client.port, Port::Listen, "the standalone port's requests are forwarded");
+        client.direct += 1;
     }
 
     /// Stops counting requests that were on the direct path.
@@ -212,7 +214,7 @@ impl Clients {
         for request in requests {
             if let Entry::Occupied(mut entry) = self.table.entries.entry(request.connection) {
                 let client = entry.get_mut();
-                client.direct = client.direct.saturating_sub(1);
+                client.direct = client.direct.checked_sub(1).expect("each direct request was counted");
                 if client.direct == 0 && client.port == Port::Listen {
                     entry.remove();
                 }
@@ -236,7 +238,7 @@ impl Clients {
     /// Records that the log has been applied up to the position of a forwarded request.
     pub(crate) fn note_log_position_reached(&mut self, connection: ConnectionId) {
         if let Some(client) = self.table.standalone_mut(connection) {
-            client.awaiting_position -= 1;
+            client.awaiting_position = client.awaiting_position.checked_sub(1).expect("the request was counted");
         }
     }
 
@@ -245,8 +247,10 @@ impl Clients {
         let Some(client) = self.table.standalone_mut(connection) else {
             return false;
         };
+        assert!(client.forwarded > client.awaiting_position && client.writes >= u32::from(is_write));
         client.forwarded -= 1;
         client.writes -= u32::from(is_write);
+        assert!(client.writes <= client.forwarded);
         true
     }
 

@@ -178,6 +178,8 @@ impl Requests {
 
     /// Records that the first entry of `proposal` was proposed as `entry`. `unsent` are its further entries.
     pub(crate) fn note_proposed(&mut self, entry: LogId, unsent: VecDeque<Batch>, mut proposal: Proposal) {
+        assert!(self.unfinished().is_none(), "no entry comes between the parts of an outcome");
+        assert!(self.proposed.back().is_none_or(|it| it.last.term == entry.term && it.last.index < entry.index));
         proposal.writes = Vec::new();
         self.proposed.push_back(InFlight { last: entry, unsent, proposal });
     }
@@ -266,6 +268,9 @@ impl Requests {
     /// The connections are closed before any request is refused. Otherwise a client could mistake the refusal of a
     /// later request for the missing reply.
     pub(crate) fn handle_timeouts(&mut self, now: Time, options: &Options, progress: &Progress, clients: &mut Clients) {
+        debug_assert!(self.gathered.iter().all(|proposal| !proposal.is_empty()));
+        debug_assert!(self.held.iter().is_sorted_by_key(|(request, _)| request.arrived_at));
+        debug_assert_eq!(self.held_bytes, self.held.iter().map(|(_, args)| args.len()).sum::<usize>());
         let mut lost = BTreeSet::new();
         let is_late =
             |proposal: &Proposal| Self::commit_deadline(proposal, options, progress).is_some_and(|at| at <= now);

@@ -148,6 +148,7 @@ impl Paused {
     /// Resets the connections' counts of reply bytes for the next turn. `has_yet_to_run` says whether a connection has a
     /// request on one of the paths.
     pub(super) fn end_turn(&mut self, has_yet_to_run: impl Fn(ConnectionId) -> bool) {
+        debug_assert_eq!(self.promised_bytes, self.promised.values().sum::<usize>());
         self.produced.clear();
         self.promised.retain(|connection, _| has_yet_to_run(*connection));
         self.promised_bytes = self.promised.values().sum();

@@ -207,6 +207,7 @@ impl Replies {
             };
             give(connection, outgoing);
         }
+        assert!(rest.is_empty(), "each byte belongs to a slot");
         self.shared.clear();
         self.shared.shrink_to(KEPT_BYTES);
         self.slots.shrink_to(KEPT_SLOTS);

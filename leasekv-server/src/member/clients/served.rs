@@ -77,6 +77,7 @@ impl Served {
     }
 
     pub(crate) fn add(&mut self, pop: Pop, term: Term) {
+        assert!(self.pops.back().is_none_or(|(_, last, _)| *last <= term), "the pops are in log order");
         self.bytes += pop.reply.len();
         self.pops.push_back((pop, term, None));
     }

@@ -194,6 +194,21 @@ impl Inbox {
         }
     }
 
+    pub(super) fn assert_invariants(&self) {
+        let parcels = || self.queues.iter().flat_map(|queue| &queue.parcels);
+        debug_assert_eq!(self.bytes, parcels().map(|parcel| parcel.load.bytes).sum::<usize>());
+        debug_assert!(parcels().all(|parcel| !parcel.items.is_empty() && parcel.logged_bytes <= parcel.writes.len()));
+        for Queue { from, parcels } in &self.queues {
+            assert!(!parcels.is_empty() && self.queues.iter().filter(|queue| queue.from == *from).count() == 1);
+            // A run's parcels have no gap and no overlap, and its last one ends where the next is expected.
+            debug_assert!(parcels.iter().enumerate().all(|(at, parcel)| {
+                let following = parcels.range(at + 1..).find(|later| later.next.run == parcel.next.run);
+                let end = following.map_or_else(|| self.expected(parcel.next.run), |later| later.next.number);
+                parcel.next.number + parcel.items.len() as u64 == end || makes(Mistake::AcceptGaps)
+            }));
+        }
+    }
+
     /// Drops the requests that are not in the log yet, for each origin that may have crashed.
     ///
     /// An origin that is still alive loses nothing. It regularly reports how many requests it has sent. The dropped
@@ -375,6 +390,7 @@ impl Inbox {
         while count > 0 {
             let mut queue = self.take_queue(is_slow);
             for parcel in queue.parcels.drain(..count.min(queue.parcels.len())) {
+                assert!(!parcel.load.is_expensive, "the parcel needs a trial");
                 Mark::Forwarded { first: parcel.next, count: parcel.items.len() as u64 }
                     .encode(|words| pack(words, to));
                 to.extend_from_slice(&parcel.writes[parcel.logged_bytes..]);
@@ -440,6 +456,7 @@ impl Inbox {
                 }
                 after_each(trial);
                 if parcel.items.is_empty() {
+                    assert_eq!(parcel.logged_bytes, parcel.writes.len(), "each write has its item");
                     self.bytes -= parcel.load.bytes;
                     queue.parcels.pop_front();
                     (count, tried_in_parcel) = (count - 1, 0);
@@ -449,7 +466,7 @@ impl Inbox {
                     count = 0;
                 }
             }
-            self.put_back(queue, worked.saturating_sub(worked_before));
+            self.put_back(queue, worked - worked_before);
         }
     }
 
@@ -491,7 +508,7 @@ impl Inbox {
             Some(calls) => self.report_accesses(from, ticket, Accesses::of(&calls)),
             None => {}
         }
-        let took = trial.keyspace().statistics().now().saturating_sub(started);
+        let took = trial.keyspace().statistics().now() - started;
         if !took.is_zero() {
             self.durations.entry(from).or_default().push((ticket.run, ticket.number, took));
         }

@@ -411,6 +411,7 @@ impl Forwarding {
         self.send_requests(core, clients);
         self.ask_for_time(core);
         self.origin.end_turn();
+        self.inbox.assert_invariants();
         self.inbox.recorded_origin = self.origin.needs_calls().then(|| core.id());
     }
 

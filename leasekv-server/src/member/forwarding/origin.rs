@@ -106,6 +106,8 @@ struct Pending {
     role: Role,
     /// The request's number among all requests of this process, in the order of their arrival.
     serial: u64,
+    /// Whether the request was sent in the current run. Only assertions use this, to check the run's counts.
+    was_sent: bool,
     /// For a read outside the log, the leader's ReadIndex response: the index to apply before the read, and the log's
     /// time in milliseconds at which the read runs.
     read_index: Option<(Index, u64)>,
@@ -276,7 +278,8 @@ impl Origin {
         if request.interest.needs_calls() {
             self.observed_below = self.next_serial;
         }
-        Pending { request, args, role, serial: self.next_serial - 1, read_index: None, took: None, scripts: None }
+        let serial = self.next_serial - 1;
+        Pending { request, args, role, serial, was_sent: false, read_index: None, took: None, scripts: None }
     }
 
     /// Begins a new run if there is none, or if the current run is over. All queued requests are then sent again.
@@ -288,12 +291,14 @@ impl Origin {
     /// - An entry of a later term has been applied. Terms never decrease along the log, so no entry of the run's term
     ///   can follow.
     pub(super) fn follow_term(&mut self, term: Term, applied_term: Term) {
-        self.run.take_if(|run| run.term < term && (run.ever_sent == 0 || run.term < applied_term));
+        if let Some(run) = self.run.take_if(|run| run.term < term && (run.ever_sent == 0 || run.term < applied_term)) {
+            assert!(run.term < applied_term || !self.has_sent_write(), "a sent write needs a fence before a new run");
+        }
         if self.run.is_none() {
             // The requests will get a new trial, so drop what was recorded in the last one.
             for pending in &mut self.queue {
                 self.bytes -= pending.bytes() - pending.args.len();
-                pending.scripts = None;
+                (pending.scripts, pending.was_sent) = (None, false);
             }
             self.random.write_u8(1);
             self.run = Some(Run { id: self.random.finish(), term, first: 0, sent: 0, ever_sent: 0 });
@@ -325,8 +330,10 @@ impl Origin {
             };
             let is_dropped = self.dropped.get(&request.connection).is_some_and(|it| it.contains(&pending.serial));
             if pending.role == Role::Write && run.sent >= run.ever_sent && (is_dropped || has_lost_client()) {
+                assert!(!pending.was_sent, "a write that may be in the log must keep its number");
                 pending.role = Role::Abandoned;
             }
+            pending.was_sent = true;
             if pending.role == Role::Write {
                 items.push(Item::write(request.protocol));
                 writes.extend_from_slice(&pending.args);
@@ -371,6 +378,23 @@ impl Origin {
         self.dropped.retain(|_, serials| serials.end > oldest);
         let oldest = self.reads.front().map_or(self.next_serial, |first| first.serial);
         while self.unresolved_xreads.pop_front_if(|(serial, _)| *serial < oldest).is_some() {}
+        self.assert_invariants();
+    }
+
+    fn assert_invariants(&self) {
+        let all = || self.queue.iter().chain(&self.reads).chain(&self.expensive);
+        debug_assert_eq!(self.bytes, all().map(Pending::bytes).sum::<usize>());
+        debug_assert!([&self.queue, &self.reads].iter().all(|it| it.iter().is_sorted_by(|a, b| a.serial < b.serial)));
+        debug_assert!(self.reads.iter().is_sorted_by_key(|read| read.read_index.is_none()));
+        debug_assert!(self.announced_left == 0 && !self.is_in_outcome, "an entry has whole requests");
+        if let Some(Run { sent, ever_sent, .. }) = self.run {
+            assert!(sent <= ever_sent && ever_sent <= self.queue.len());
+            debug_assert!(self.queue.iter().enumerate().all(|(at, pending)| pending.was_sent == (at < ever_sent)));
+        }
+    }
+
+    fn has_sent_write(&self) -> bool {
+        self.queue.iter().any(|pending| pending.was_sent && pending.role == Role::Write)
     }
 
     /// Returns a *probe*: a message that says how many requests of the current run were sent. The leader of `term`
@@ -443,7 +467,8 @@ impl Origin {
     /// Marks the requests of the run `id` as unsent, starting with number `from`, so that they are sent again.
     pub(super) fn resend(&mut self, id: u64, from: u64) {
         if let Some(run) = self.run.as_mut().filter(|run| run.id == id) {
-            run.sent = run.sent.min(usize::try_from(from.saturating_sub(run.first)).unwrap_or(usize::MAX));
+            // The message may be old, so that request `from` has been applied since.
+            run.sent = run.sent.min(usize::try_from(from.max(run.first) - run.first).unwrap_or(usize::MAX));
         }
     }
 
@@ -713,6 +738,7 @@ impl Origin {
             None => {
                 self.announced_left -= 1;
                 let write = self.take_first(keyspace, clients);
+                debug_assert!(write.role == Role::Write && write.args()[..] == *args, "the log has another request");
                 self.finish(&write, clients);
                 clients.run(&write.request, args, &mut *keyspace, |keyspace, reply| {
                     run_write(keyspace, spec, args, reply)
@@ -763,8 +789,9 @@ impl Origin {
     fn take_first(&mut self, keyspace: &Keyspace, clients: &mut Clients) -> Pending {
         self.run_earlier_reads(keyspace, clients);
         let run = self.run.as_mut().expect("a mark has named the run");
-        (run.first, run.sent, run.ever_sent) = (run.first + 1, run.sent.saturating_sub(1), run.ever_sent - 1);
-        let first = self.queue.pop_front().expect("the sent requests are in the queue");
+        let first = self.queue.pop_front().filter(|first| first.was_sent).expect("only sent requests are in the log");
+        // `sent` is 0 if an old `Resend` has asked for a request that was in the log by then.
+        (run.first, run.sent, run.ever_sent) = (run.first + 1, run.sent.max(1) - 1, run.ever_sent - 1);
         clients.note_log_position_reached(first.request.connection);
         first
     }
@@ -795,6 +822,7 @@ impl Origin {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
             self.bytes += queue.iter().map(Pending::bytes).sum::<usize>();
         }
+        assert!(self.run.is_none() || !self.has_sent_write(), "a write that may commit would be sent again");
         self.end_run();
     }
 
@@ -836,8 +864,12 @@ impl Origin {
 mod tests {
     use super::*;
 
-    /// Requests of standalone clients, which are numbered from 1.
     fn origin_with(requests: &[(Protocol, &str)]) -> Origin {
+        origin_and_clients(requests).0
+    }
+
+    /// Requests of standalone clients, which are numbered from 1.
+    fn origin_and_clients(requests: &[(Protocol, &str)]) -> (Origin, Clients) {
         let (mut origin, mut clients, keyspace) =
             (Origin::new(Id(1), 0), Clients::new(usize::MAX), Keyspace::latest(1));
         for (client, &(protocol, line)) in (1..).zip(requests) {
@@ -846,7 +878,7 @@ mod tests {
             origin.add(Submitted { protocol, ..Submitted::of(client, &args) }, &args, &keyspace, &mut clients);
         }
         origin.follow_term(Term(1), Term(1));
-        origin
+        (origin, clients)
     }
 
     #[test]
@@ -863,6 +895,21 @@ mod tests {
             );
             let next = origin.next_parcel(Term(1), usize::MAX, |_| true);
             assert_eq!(next.map(|it| it.first), (count < 3).then_some(count as u64));
+        }
+    }
+
+    #[test]
+    fn a_snapshot_closes_the_connection_of_each_write_that_was_ever_sent() {
+        for resent_from in 0..=2 {
+            let (mut origin, mut clients) = origin_and_clients(&[(Protocol::Resp2, "incr a"); 3]);
+            let parcel = origin.next_parcel(Term(1), 15, |_| true).expect("a parcel");
+            assert_eq!(parcel.items.len(), 2);
+            origin.resend(parcel.run, resent_from);
+            origin.close_writers(&mut clients);
+            assert_eq!([1, 2, 3].map(|client| clients.replies.is_closed(ConnectionId(client))), [true, true, false]);
+            origin.follow_term(Term(1), Term(1));
+            let next = origin.next_parcel(Term(1), usize::MAX, |_| true).expect("a parcel");
+            assert!(next.run != parcel.run && (next.first, next.items.len()) == (0, 1), "{next:?}");
         }
     }
 
