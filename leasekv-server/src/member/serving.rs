@@ -30,7 +30,6 @@ use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::returns::is_plain_pop;
 use crate::redis::keyspace::waiting::empty_poll;
-use crate::redis::op::Op;
 use crate::redis::packed::unpack_own;
 use crate::redis::rights::Requester;
 use crate::redis::{Error, LogVersion};
@@ -85,7 +84,7 @@ impl Member {
         wants_reply: bool,
         args: &[&[u8]],
     ) {
-        let mut request = Submitted { wants_reply, ..Submitted::new(request, interest, requester) };
+        let mut request = Submitted { interest, requester, wants_reply, ..Submitted::new(request, args) };
         if self.turns_dropping_scripts > 0
             && self.clients.is_half_closed(request.connection)
             && request.spec.has_script(args)
@@ -206,24 +205,22 @@ impl Member {
         }
         let core = &self.core;
         let (path, is_next_read) = self.clients.path(request);
-        // `is_next_read` means that the request is a read, and no earlier request of its connection waits. `SCRIPT`
-        // needs a log entry even then, because the log carries changes of the script cache to the other members.
-        let is_logged = request.spec.op == Op::Script;
         // A leader holds a lease before it has applied its switch.
         let awaits_switch = !core.has_served_version() || matches!(core.leadership, Leadership::Switching(_));
-        let as_leader = if !is_next_read || is_logged || awaits_switch || request.follows_consumer_creation() {
-            Route::JoinEntry { needs_later_time: false }
-        } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
-            // A new read also waits until this turn has applied the committed entries. If the turn cannot apply them
-            // all, the read then joins the next entry.
-            Route::AwaitRound
-        } else if !self.reads.may_run(core) {
-            Route::JoinEntry { needs_later_time: false }
-        } else if core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
-            Route::JoinEntry { needs_later_time: true }
-        } else {
-            return Route::Read;
-        };
+        let as_leader =
+            if !is_next_read || request.needs_leader() || awaits_switch || request.follows_consumer_creation() {
+                Route::JoinEntry { needs_later_time: false }
+            } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
+                // A new read also waits until this turn has applied the committed entries. If the turn cannot apply them
+                // all, the read then joins the next entry.
+                Route::AwaitRound
+            } else if !self.reads.may_run(core) {
+                Route::JoinEntry { needs_later_time: false }
+            } else if core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
+                Route::JoinEntry { needs_later_time: true }
+            } else {
+                return Route::Read;
+            };
         if path == RequestPath::Forwarded {
             return Route::Forward;
         }
@@ -248,7 +245,7 @@ impl Member {
         }
         self.reads.has_readers = true;
         let (keyspace, now_ms) = (self.core.keyspace(), self.core.log_ms());
-        self.reads.timed(request.spec.is_costly(args), keyspace, || {
+        self.reads.timed(request.class.is_expensive(), keyspace, || {
             self.clients.run(request, args, keyspace, |keyspace, reply| request.read(args, keyspace, now_ms, reply));
         });
     }

@@ -20,7 +20,7 @@
 use std::time::Duration;
 
 use super::answering::{Answering, Readers};
-use super::clients::{Clients, SERVED_TIMEOUT, Submitted};
+use super::clients::{Clients, SERVED_TIMEOUT};
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
 use super::options::{APPLIED_BYTES_PER_TURN, WORK_PER_TURN};
@@ -109,14 +109,9 @@ impl Member {
         ready.retain(|(request, args)| self.clients.may_wake(request, &unpack_own(args), self.core.keyspace()));
         self.wake(ready);
         self.resume_confirmed();
-        // A client that times out and retries an endless script leaves a copy on each connection. Each copy would block
-        // all other clients for the whole time limit.
         let drops_scripts = self.turns_dropping_scripts > 0;
         if drops_scripts {
-            let is_dropped = |request: &Submitted, args: &[&[u8]], clients: &Clients| {
-                request.spec.has_script(args) && clients.is_closed(request)
-            };
-            self.requests.drop_gathered(&mut self.clients, is_dropped);
+            self.requests.drop_gathered(&mut self.clients, |it, args, clients| clients.is_abandoned_script(it, args));
             self.forwarding.origin.drop_reading_scripts_of_closed(&mut self.clients);
         }
         let Forwarding { given_up, origin, .. } = &mut self.forwarding;

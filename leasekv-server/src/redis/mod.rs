@@ -12,6 +12,7 @@
 //! | [`transaction`] | the encoding of a transaction |
 //! | `op` | the commands that need special handling |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
+//! | `class` | whether a request is a read, a plain write, or needs a trial |
 //! | `gate` | finds the requests that need a later version of the log |
 //! | `marks` | the encoding of the places and replies of forwarded requests in the log |
 //! | `rights` | named users, and what they may do |
@@ -31,6 +32,7 @@
 
 pub(crate) mod about;
 pub mod channels;
+pub(crate) mod class;
 pub mod database;
 mod decimal;
 pub mod errors;
@@ -58,6 +60,7 @@ pub(crate) mod types;
 mod version;
 
 pub use about::answer_command;
+pub(crate) use class::Class;
 pub use errors::Error;
 pub(crate) use keyspace::Frozen;
 pub use keyspace::Keyspace;

@@ -5,8 +5,7 @@ use std::sync::LazyLock;
 use super::database::split_prefix;
 use super::errors::Error;
 use super::keyspace::commands::comparing::Comparison;
-use super::keyspace::commands::expiry::FarExpiry;
-use super::keyspace::commands::{bitmaps, field_ttls, sorting};
+use super::keyspace::commands::sorting;
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{MomentaryHandler, ReadHandler, WriteHandler};
 use super::number::integer;
@@ -18,14 +17,7 @@ use super::specs::{
 use super::transaction::commands;
 use super::version::LogVersion;
 
-/// A SETBIT or BITFIELD that writes beyond this many bytes is [expensive](Spec::is_costly).
-pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
-/// A PFADD with more words than this is expensive.
-pub(super) const MAX_UNTRIED_WORDS: usize = 1024;
-/// A transaction of more reads than this is expensive, even if none of them is.
-const MAX_CHEAP_READS: usize = 64;
-
-/// A command's class, which decides where in the server the command is handled.
+/// A command's kind, which decides where in the server the command is handled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// The command reads the keyspace.
@@ -50,12 +42,11 @@ pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
     pub name: &'static str,
     pub(crate) op: Op,
-    /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
     pub(super) handler: Handler,
     /// The command's position in [`all`], under which its statistics are kept. Out of range for the server's own requests.
     pub number: u16,
-    /// Whether the command is [expensive](Self::is_costly), whatever its arguments.
+    /// Whether the command is [expensive](super::class), whatever its arguments.
     pub(super) is_always_expensive: bool,
     /// What the texts below say. Code decides by this, and only shows the texts.
     pub(crate) properties: Properties,
@@ -317,50 +308,9 @@ impl Spec {
         matches!(self.op, Op::Flushdb | Op::Flushall)
     }
 
-    /// Whether this request is a FLUSHDB or FLUSHALL, also inside `ONCE`. `args` may have the prefix of a database.
-    pub(super) fn runs_flush(&self, args: &[&[u8]]) -> bool {
-        self.is_flush() || self.op == Op::Once && self.inner(split_prefix(args).1).0.is_flush()
-    }
-
-    /// Whether the leader logs this request only after a [trial](super::keyspace::trial): it is
-    /// [expensive](Self::is_costly), or it is a flush, which the trial moves to the beginning of an entry.
-    pub(crate) fn needs_trial(&self, args: &[&[u8]]) -> bool {
-        self.is_costly(args) || self.runs_flush(args)
-    }
-
     /// Whether this is FUNCTION LOAD, DELETE or FLUSH. The log gets internal writes in their place.
     pub(super) fn changes_libraries(&self) -> bool {
         matches!(self.op, Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad)
-    }
-
-    /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
-    /// after a [trial](super::keyspace::trial). `args` may have the prefix of a database.
-    pub(crate) fn is_costly(&self, args: &[&[u8]]) -> bool {
-        let (spec, args) = self.inner(split_prefix(args).1);
-        match spec.op {
-            Op::Eval | Op::EvalRo | Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => true,
-            // SCRIPT takes little, but only a trial can log what it changes.
-            Op::Script | Op::Keys => true,
-            Op::Function | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad => true,
-            Op::Exec if spec.kind == Kind::Read => commands(args)
-                .enumerate()
-                .any(|(count, (spec, args))| count == MAX_CHEAP_READS || spec.is_costly(&args)),
-            Op::Exec => !spec.is_short_transaction() && args.get(1).is_some_and(|commands| !commands.is_empty()),
-            // Only a trial can store the number of receivers with the token.
-            Op::Publish | Op::Spublish => self.op == Op::Once,
-            Op::Copy | Op::Sort => true,
-            Op::Setbit | Op::Bitfield => bitmaps::padded_len(spec, args) > MAX_UNTRIED_PADDING,
-            Op::Pfadd => args.len() > MAX_UNTRIED_WORDS,
-            Op::Pfcount => args.len() > 2,
-            // Only a trial can shorten such a time.
-            Op::Set | Op::Getex | Op::Increx | Op::Msetex | Op::Expireat | Op::Pexpireat => {
-                FarExpiry::of(spec, args).is_some()
-            }
-            Op::Hgetex => field_ttls::may_repeat_values(args),
-            // Each new pending entry counts with the name of its group.
-            Op::Xnack => args.iter().skip(4).any(|word| word.eq_ignore_ascii_case(b"force")),
-            _ => spec.is_always_expensive,
-        }
     }
 
     /// Whether Redis refuses this command when memory is full. `args` may have the prefix of a database.
@@ -482,41 +432,6 @@ mod tests {
             ["dbsize", "get", "del", "once", "once t", "eval", "eval x", "eval x 0 a", "eval x 2 a", "eval x y a"]
         {
             assert_eq!(keys(none), "", "{none}");
-        }
-    }
-
-    #[test]
-    fn the_requests_that_the_manual_lists_get_a_dry_run() {
-        let is_expensive = |line: &str| look_up(split_prefix(&args(line)).1).expect("a command").is_costly(&args(line));
-        let pfadd = |count| format!("pfadd k{}", " a".repeat(count));
-        for (cheap, expensive) in [
-            ("setbit k 32767 1", "setbit k 32768 1"),
-            ("bitfield k set u8 #4095 1 get u8 #4096", "#3 bitfield k incrby u8 #4096 1"),
-            (&pfadd(1_022), &pfadd(1_023)),
-            ("pfcount a", "pfcount a b"),
-            ("hgetex k fields 2 a b", "hgetex k fields 2 a a"),
-            ("publish c text", "once t publish c text"),
-            ("once t incr n", "#3 once t evalsha x 0"),
-        ] {
-            assert_eq!([cheap, expensive].map(is_expensive), [false, true], "{cheap:.40}");
-        }
-        let names = "eval evalsha fcall sunionstore sinterstore sdiffstore zunionstore zinterstore zdiffstore zrangestore \
-                 linsert lrem xreadgroup xclaim xautoclaim copy sort bitop pfmerge function|load";
-        for name in args(names) {
-            assert!(find(name).expect("a command").is_costly(&[name]), "{}", name.escape_ascii());
-        }
-    }
-
-    #[test]
-    fn a_transaction_of_up_to_64_cheap_reads_is_cheap() {
-        for (line, count, is_expensive) in [("get k", 64, false), ("get k", 65, true), ("keys *", 1, true)] {
-            let mut packed = Vec::new();
-            (0..count).for_each(|_| crate::redis::pack(&args(line), &mut packed));
-            assert_eq!(
-                crate::redis::transaction::EXEC_READS.is_costly(&[b"exec", &packed]),
-                is_expensive,
-                "{count} of {line}"
-            );
         }
     }
 }

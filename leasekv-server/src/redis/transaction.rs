@@ -39,7 +39,7 @@ pub(crate) fn fits_short_transaction(spec: &Spec, args: &[&[u8]]) -> bool {
     has_short_reply
         && (spec.kind == Kind::Write || properties.is_fast)
         && properties.group != Group::Stream
-        && !spec.needs_trial(args)
+        && !spec.class(args).needs_trial()
 }
 
 /// The number of a request's words. Those of the commands in a short transaction count.

@@ -167,10 +167,13 @@ impl Clients {
         self.half_closed.contains(&connection)
     }
 
-    /// Whether the connection of a request that waits on one of the paths is closed, at least for sending.
-    pub(crate) fn is_closed(&self, request: &Submitted) -> bool {
+    /// Whether a request that waits on one of the paths has a script, and its connection is closed, at least for sending.
+    /// It is dropped if another request reaches the time limit: a client that times out and retries an endless script
+    /// leaves a copy on each connection, and each would block all other clients for the whole limit.
+    pub(crate) fn is_abandoned_script(&self, request: &Submitted, args: &[&[u8]]) -> bool {
         request.has_client()
             && (self.is_half_closed(request.connection) || !self.table.entries.contains_key(&request.connection))
+            && request.spec.has_script(args)
     }
 
     /// Ends a connection's blocking request, whose client will not read the reply.

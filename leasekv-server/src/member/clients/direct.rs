@@ -400,8 +400,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::member::clients::{Interest, Outgoing};
-    use crate::redis::{Protocol, find, unpack};
+    use crate::member::clients::Outgoing;
+    use crate::redis::unpack;
     use leasekv::consensus::{Index, Term};
 
     const ENTRY: LogId = LogId { term: Term(1), index: Index(1) };
@@ -412,18 +412,7 @@ mod tests {
 
     /// A request that arrived at time 0.
     fn request(connection: u64, line: &str) -> Submitted {
-        Submitted {
-            connection: ConnectionId(connection),
-            protocol: Protocol::Resp2,
-            is_readonly: false,
-            spec: find(args(line)[0]).expect("a command"),
-            arrived_at: Time::ZERO,
-            interest: Interest::default(),
-            requester: None,
-            only_checks: false,
-            is_returnable: false,
-            wants_reply: true,
-        }
+        Submitted::of(connection, &args(line))
     }
 
     fn gather(requests: &mut Requests, clients: &mut Clients, connection: u64, line: &str) {

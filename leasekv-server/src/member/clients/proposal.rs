@@ -3,10 +3,6 @@
 //! Only the writes are stored in the entry. The reads wait until the entry is applied, so that all requests run in the
 //! order of their arrival.
 //!
-//! Some requests are *expensive*: they can take far more time or memory than their size shows, as a script can. The
-//! leader runs a proposal with such a request tentatively, in a *trial*, and logs the resulting writes instead of the
-//! requests. A large result takes several entries.
-//!
 //! A short `SETRANGE` can create a long value, because Redis fills the gap before the offset with zeros. The sizes in
 //! this module therefore include that *padding*.
 
@@ -47,7 +43,7 @@ impl Load {
         Load {
             bytes,
             growth: bytes + word_count(spec, args) * ARGUMENT_OVERHEAD_BYTES,
-            is_expensive: spec.needs_trial(args),
+            is_expensive: spec.class(args).needs_trial(),
             may_claim: spec.may_claim(args),
         }
     }
@@ -79,7 +75,7 @@ pub(crate) struct Proposal {
     /// An upper bound on the memory that the writes add to the keyspace, in bytes. The growth from an expensive
     /// request, such as a script, is unknown until its trial, and so is not included before that.
     pub growth: usize,
-    /// Whether any of the requests is [expensive, or a flush](crate::redis::Spec::needs_trial).
+    /// Whether any of the requests is [expensive, or a flush](crate::redis::Class::needs_trial).
     pub is_expensive: bool,
     /// See [`Load::may_claim`].
     may_claim: bool,
@@ -117,15 +113,12 @@ impl Proposal {
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]]) {
         let before = self.bytes();
         self.padding_bytes += padding_bytes(request.spec, args);
-        match request.is_write() {
-            true => {
-                pack(args, &mut self.writes);
-                self.growth += self.bytes() - before + word_count(request.spec, args) * ARGUMENT_OVERHEAD_BYTES;
-            }
-            false => pack(args, &mut self.reads),
+        pack(args, if request.is_write() { &mut self.writes } else { &mut self.reads });
+        if request.is_write() {
+            self.growth += self.bytes() - before + word_count(request.spec, args) * ARGUMENT_OVERHEAD_BYTES;
+            self.may_claim |= request.spec.may_claim(args);
         }
-        self.is_expensive |= request.spec.needs_trial(args);
-        self.may_claim |= request.is_write() && request.spec.may_claim(args);
+        self.is_expensive |= request.class.needs_trial();
         self.requests.push(request);
     }
 

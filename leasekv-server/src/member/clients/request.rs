@@ -8,10 +8,10 @@
 
 use std::sync::Arc;
 
-use crate::redis::packed::packed_capacity;
+use crate::redis::packed::{packed_capacity, unpack_own};
 use crate::redis::rights::Requester;
 use crate::redis::statistics::Timer;
-use crate::redis::{Group, Keyspace, Kind, Protocol, Reply, Spec, pack};
+use crate::redis::{Class, Group, Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::Time;
 
 /// The ID of a client connection. IDs are never reused within a process.
@@ -94,6 +94,7 @@ pub(crate) struct Submitted {
     pub protocol: Protocol,
     pub is_readonly: bool,
     pub spec: &'static Spec,
+    pub class: Class,
     pub arrived_at: Time,
     pub interest: Interest,
     /// The client's identity, for checking the permissions of the commands that a script calls. `None` unless this is a
@@ -110,16 +111,17 @@ pub(crate) struct Submitted {
 }
 
 impl Submitted {
-    pub(crate) fn new(request: Request, interest: Interest, requester: Option<Arc<Requester>>) -> Submitted {
+    pub(crate) fn new(request: Request, args: &[&[u8]]) -> Submitted {
         let Request { connection, protocol, is_readonly, spec, arrived_at } = request;
         Submitted {
             connection,
             protocol,
             is_readonly,
             spec,
+            class: spec.class(args),
             arrived_at,
-            interest,
-            requester,
+            interest: Interest::default(),
+            requester: None,
             only_checks: false,
             is_returnable: false,
             wants_reply: true,
@@ -146,6 +148,21 @@ impl Submitted {
 
     pub(crate) fn is_write(&self) -> bool {
         self.spec.kind == Kind::Write && !self.only_checks
+    }
+
+    /// Whether only the leader can run the request. Besides writes, that holds for `SCRIPT`.
+    pub(crate) fn needs_leader(&self) -> bool {
+        !self.class.is_read() && !self.only_checks
+    }
+
+    /// If this is a blocking `XREAD`, replaces each `$` in its `packed` arguments by the stream's last ID, and updates
+    /// `total_bytes`, in which they count.
+    pub(crate) fn resolve_stream_start(&self, packed: &mut Vec<u8>, total_bytes: &mut usize, keyspace: &Keyspace) {
+        let wait = keyspace.blocking_request(self.spec, &unpack_own(packed));
+        if let Some(wait) = wait {
+            *total_bytes = *total_bytes - packed.len() + wait.request.len();
+            *packed = wait.request;
+        }
     }
 
     /// Records how long the request has run, unless the server itself has made it.
@@ -178,6 +195,6 @@ impl Submitted {
         let spec = crate::redis::look_up(crate::redis::database::split_prefix(args).1).expect("a command");
         let (connection, protocol) = (ConnectionId(connection), Protocol::Resp2);
         let request = Request { connection, protocol, is_readonly: false, spec, arrived_at: Time::ZERO };
-        Submitted::new(request, Interest::default(), None)
+        Submitted::new(request, args)
     }
 }

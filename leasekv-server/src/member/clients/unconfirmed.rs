@@ -8,7 +8,6 @@ use std::collections::{BTreeSet, VecDeque};
 use super::request::{ConnectionId, Packed, Submitted};
 use crate::member::log::Core;
 use crate::redis::Kind;
-use crate::redis::packed::unpack_own;
 use leasekv::consensus::Time;
 
 /// The requests in the order of their arrival. Each connection's limits on unanswered requests bound their number.
@@ -64,11 +63,7 @@ impl Unconfirmed {
                 return;
             }
             if self.stream_readers.remove(&request.connection) {
-                let wait = core.keyspace().blocking_request(request.spec, &unpack_own(args));
-                if let Some(wait) = wait {
-                    self.bytes = self.bytes - args.len() + wait.request.len();
-                    *args = wait.request;
-                }
+                request.resolve_stream_start(args, &mut self.bytes, core.keyspace());
             }
         }
     }

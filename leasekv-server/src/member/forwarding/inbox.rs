@@ -390,7 +390,6 @@ impl Inbox {
         while count > 0 {
             let mut queue = self.take_queue(is_slow);
             for parcel in queue.parcels.drain(..count.min(queue.parcels.len())) {
-                assert!(!parcel.load.is_expensive, "the parcel needs a trial");
                 Mark::Forwarded { first: parcel.next, count: parcel.items.len() as u64 }
                     .encode(|words| pack(words, to));
                 to.extend_from_slice(&parcel.writes[parcel.logged_bytes..]);

@@ -64,7 +64,7 @@ use std::time::Duration;
 
 use ::log::warn;
 
-use super::clients::{Clients, ConnectionId, GivenUp, Interest, Request, Requests, Submitted};
+use super::clients::{Clients, ConnectionId, GivenUp, Request, Requests, Submitted};
 use super::health::{HealthCheck, Turn};
 use super::log::{Core, Freshness, Reads, confirm_request};
 use super::peers::handshake::DiskState;
@@ -529,8 +529,8 @@ impl Forwarding {
         for popped in clients.returns.take_unsent() {
             let (protocol, arrived_at) = (Protocol::Resp2, core.now());
             let request = Request { connection: NOBODY, protocol, is_readonly: false, spec: &EXEC_WRITES, arrived_at };
-            let request = Submitted::new(request, Interest::default(), None);
-            popped.encode(core.applied().0, |args| self.origin.add(request, args, core.keyspace(), clients));
+            let add = |args: &[&[u8]]| self.origin.add(Submitted::new(request, args), args, core.keyspace(), clients);
+            popped.encode(core.applied().0, add);
             self.probe_at = core.now();
         }
     }

@@ -1,10 +1,6 @@
 //! Holds the requests of the clients of this member's standalone port until they are answered. This is the sending side
 //! of [forwarding](super).
 //!
-//! This member, the *origin*, sends writes to the leader in a numbered sequence, a *run*. The leader logs them with
-//! *marks* that name the run and the number, so the origin recognizes its own requests when it applies the log. The end
-//! of this comment defines these terms in full.
-//!
 //! A request waits in one of three queues:
 //!
 //! - `queue` has the requests that need a position in the log: writes, and reads that must run after a pending write.
@@ -25,24 +21,6 @@
 //!
 //! A blocking request, such as `BLPOP`, that finds no data leaves these queues and waits in [`Clients`]. When an
 //! applied write makes its key ready, the request is *woken*: it is added here again, like a new request.
-//!
-//! Terms:
-//!
-//! - The *origin* of a forwarded request is the member to which its client is connected.
-//! - The *standalone port* serves clients that do not follow redirects: the member
-//!   [forwards](crate::member::forwarding) their requests to the leader.
-//! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
-//! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
-//!   one term.
-//! - A *ticket* identifies a request by its run and its number.
-//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
-//!   where a request begins or ends.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
-//! - An [*expensive*](crate::redis::Spec::is_costly) request, such as a script, can take far more time or memory than
-//!   its size suggests.
-//! - The *log time* is the cluster-wide clock by which keys expire. The leader writes it into each entry.
-//! - A *turn* is one iteration of the server's event loop.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -251,7 +229,7 @@ impl Origin {
 
     /// Adds a client's request to `queue` or `reads`.
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
-        let role = if needs_leader(&request) { Role::Write } else { Role::Read };
+        let role = if request.needs_leader() { Role::Write } else { Role::Read };
         let needs_log_position =
             role == Role::Write || request.follows_consumer_creation() || self.awaits_pop(&request, args, keyspace);
         let runs_at_log_position = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
@@ -338,7 +316,7 @@ impl Origin {
                 items.push(Item::write(request.protocol));
                 writes.extend_from_slice(&pending.args);
                 padding += padding_bytes(request.spec, &pending.args());
-                if request.interest.tracks_reads && request.spec.is_costly(&pending.args()) {
+                if request.interest.tracks_reads && request.class.is_expensive() {
                     tracked.push(run.first + run.sent as u64);
                 }
                 if let Some(requester) = &request.requester {
@@ -431,7 +409,7 @@ impl Origin {
             let connection = write.request.connection;
             let has_given_up = is_complete && clients_given_up.may_leader_drop(&write.request);
             given_up.extend(has_given_up.then_some(number));
-            if has_given_up || clients.is_closed(&write.request) && write.request.spec.has_script(&write.args()) {
+            if has_given_up || clients.is_abandoned_script(&write.request, &write.args()) {
                 connections.insert(connection);
             }
             connections.contains(&connection).then_some((number, connection.0))
@@ -453,7 +431,7 @@ impl Origin {
     /// connections. The driver has held back their later writes.
     pub(crate) fn drop_reading_scripts_of_closed(&mut self, clients: &mut Clients) {
         for read in &self.expensive {
-            if clients.is_closed(&read.request) && read.request.spec.has_script(&read.args()) {
+            if clients.is_abandoned_script(&read.request, &read.args()) {
                 clients.close(read.request.connection);
             }
         }
@@ -579,11 +557,7 @@ impl Origin {
                 {
                     return;
                 }
-                let wait = core.keyspace().blocking_request(read.request.spec, &read.args());
-                if let Some(wait) = wait {
-                    self.bytes = self.bytes - read.args.len() + wait.request.len();
-                    read.args = wait.request;
-                }
+                read.request.resolve_stream_start(&mut read.args, &mut self.bytes, core.keyspace());
             }
             self.unresolved_xreads.pop_front();
         }
@@ -643,7 +617,7 @@ impl Origin {
 
     /// Runs a read now, or moves it to `expensive` if it is expensive.
     fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
-        let is_expensive = read.request.spec.is_costly(&read.args());
+        let is_expensive = read.request.class.is_expensive();
         match is_expensive {
             true => self.expensive.push_back(read),
             false => {
@@ -670,7 +644,7 @@ impl Origin {
     /// client is still connected.
     fn finish(&mut self, pending: &Pending, clients: &mut Clients) -> bool {
         self.bytes -= pending.bytes();
-        clients.finish_forwarded(pending.request.connection, needs_leader(&pending.request))
+        clients.finish_forwarded(pending.request.connection, pending.request.needs_leader())
     }
 
     /// Examines a write in the entry that is being applied. Returns `true` if it is a mark, or a request of this
@@ -844,12 +818,6 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
         Some(b':') => reply.count(keyspace.channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel)),
         _ => reply.encoded(&local_reply),
     }
-}
-
-/// Whether only the leader can run a request. Besides writes, this applies to `SCRIPT`: the leader must log its
-/// changes, and `EVALSHA` uses the leader's script cache.
-fn needs_leader(request: &Submitted) -> bool {
-    request.is_write() || request.spec.op == Op::Script
 }
 
 #[cfg(test)]

@@ -8,9 +8,6 @@
 //!
 //! A round costs a round trip, but no disk sync. A lease costs a log entry and a sync, but then makes reads free for
 //! its duration. So occasional reads use rounds, and the leader renews its lease only while reads are frequent.
-//!
-//! A *turn* is one iteration of the server's event loop. An [*expensive*](crate::redis::Spec::is_costly) request, such
-//! as a script, can take far more time or memory than its size suggests.
 
 use std::collections::VecDeque;
 use std::time::Duration;

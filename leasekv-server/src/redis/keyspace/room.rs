@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::execution::savepoint::any_write;
 use super::limits::BLOCK_BYTES;
 use super::padding_bytes;
+use crate::redis::Class;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::op::Op;
@@ -20,16 +21,6 @@ pub(crate) const COPIES_OF_A_WRITE: usize = 3;
 
 /// The size of the keys from which entries wait for a copy.
 const MIN_AWAITED_BYTES: usize = 32 << 20;
-
-/// Whether a write may select any number of elements, so that its reply or its temporary data can be larger than the keys.
-fn may_take_many(spec: &Spec, args: &[&[u8]]) -> bool {
-    let (spec, args) = spec.inner(split_prefix(args).1);
-    match spec.name {
-        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => args.len() > 2,
-        "lmpop" | "blmpop" | "zmpop" | "bzmpop" | "lrem" | "xreadgroup" | "xclaim" | "xautoclaim" => true,
-        _ => false,
-    }
-}
 
 impl KeyCapacity {
     /// Whether members with this capacity have the memory for writes that add up to `bytes` to the keys.
@@ -81,12 +72,9 @@ impl Keyspace {
 
     /// Whether any of an entry's `writes` may take more elements than the process has the memory for.
     pub(crate) fn may_take_too_many(&self, writes: &[u8]) -> bool {
-        self.clock().log_version().has_trials() && !self.has_room_to_take_all() && any_write(writes, may_take_many)
-    }
-
-    /// Like [`may_take_too_many`](Self::may_take_too_many), for one write.
-    pub(super) fn write_may_take_too_many(&self, spec: &Spec, args: &[&[u8]]) -> bool {
-        may_take_many(spec, args) && !self.has_room_to_take_all()
+        self.clock().log_version().has_trials()
+            && !self.has_room_to_take_all()
+            && any_write(writes, |spec, args| spec.class(args) == Class::PopWithCount)
     }
 
     /// Whether an entry must wait until the copies of the keys are freed, because the process lacks the memory to apply it
@@ -110,7 +98,7 @@ impl Keyspace {
             let items = self.replicated.databases.get(database);
             let changed = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
             let copied = changed.map(|item| match item.collection() {
-                Some(_) if !spec.is_costly(args) => item.size().footprint.min(args.len() * BLOCK_BYTES),
+                Some(_) if !spec.class(args).is_expensive() => item.size().footprint.min(args.len() * BLOCK_BYTES),
                 _ => item.size().footprint,
             });
             bytes += copied.sum::<usize>().max(padding_bytes(spec, args));
@@ -120,7 +108,7 @@ impl Keyspace {
     }
 
     /// A reply is copied when its buffer grows. The nominal size of the keys covers the overhead of each element.
-    fn has_room_to_take_all(&self) -> bool {
+    pub(super) fn has_room_to_take_all(&self) -> bool {
         let keys = self.key_bytes();
         self.local.limits.has_surely_room_for(keys.saturating_add(2 * keys.min(MAX_REPLY_BYTES)))
     }

@@ -94,6 +94,8 @@ pub(crate) struct Properties {
     pub(crate) has_range_of_positions: bool,
     /// Whether its arguments are a key, the most elements to remove, and their value, as in LREM.
     pub(crate) has_count_of_removals: bool,
+    /// Whether its last argument is an optional number of elements, as in LPOP.
+    pub(crate) ends_with_count: bool,
     /// The key flags of the first key, and of the later ones.
     pub(crate) key_access: [Access; 2],
     /// A bit for each position in [`CATEGORIES`].
@@ -131,6 +133,7 @@ impl Properties {
                 && (has(key_flags, "access") || !has(key_flags, "delete")),
             has_range_of_positions: syntax.eq_ignore_ascii_case("key start stop"),
             has_count_of_removals: syntax.eq_ignore_ascii_case("key count element"),
+            ends_with_count: matches!(syntax.as_bytes(), [.., b'c', b'o', b'u', b'n', b't', b']']),
             key_access: key_access(key_flags),
             categories: category_bits(categories),
             group: match group.as_bytes() {

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use super::client::Client;
 use super::commands::versions::Verdict;
-use super::commands::{channels, monitor, standalone, submitting, transactions};
+use super::commands::{channels, monitor, standalone, transactions};
 use super::connections::Connection;
 use super::facts::Facts;
 use super::shared::Shared;
@@ -48,7 +48,7 @@ use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
 use crate::redis::op::Op;
 use crate::redis::request_limits::{ALWAYS_ALLOWED_BYTES, Threshold};
 use crate::redis::rights::Denial;
-use crate::redis::{self, Error, Kind, Spec};
+use crate::redis::{self, Class, Error, Kind, Spec};
 use leasekv::consensus::Time;
 
 /// The server pauses reading from a client that has this many requests in flight. (A real server uses the `usual` value
@@ -219,7 +219,7 @@ pub(super) fn decide<'a>(
     // Expensive reads wait in a separate queue of the member, and any other request would overtake them. So only a
     // limited number of further expensive reads may follow before the replies arrive.
     if client.awaits_expensive_read()
-        && (client.waiting_reads() >= MAX_EXPENSIVE_READS.get() || !submitting::is_expensive_read(spec, request.args))
+        && (client.waiting_reads() >= MAX_EXPENSIVE_READS.get() || spec.class(request.args) != Class::ExpensiveRead)
     {
         return Decision::Hold(Hold::EarlierReplies);
     }

@@ -121,7 +121,7 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
                     (vec![sample.clone(); 20], if is_read { hops.max(u8::from(has_quorum_reads)) } else { hops + 1 });
                 let mixed = ((0..20).flat_map(|_| [write.clone(), sample.clone()]).collect(), hops + 1);
                 // An expensive read lets no write pass.
-                let pipelines = [Some(alone), (!(is_read && spec.is_costly(&args))).then_some(mixed)];
+                let pipelines = [Some(alone), (!(is_read && spec.class(&args).is_expensive())).then_some(mixed)];
                 for (requests, wanted) in pipelines.into_iter().flatten() {
                     // This renews the lease.
                     round_trips(&mut world, client, std::slice::from_ref(&write));

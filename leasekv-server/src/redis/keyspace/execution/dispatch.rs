@@ -44,7 +44,9 @@ impl Keyspace {
             let (inner, _) = spec.inner(split_prefix(args).1);
             // An earlier release may have logged a `ONCE` with a command that it does not know.
             let is_known = inner.exists_in(self.clock().log_version());
-            matches!(inner.op, Op::Eval | Op::Evalsha | Op::Fcall | Op::Exec) && is_known && spec.is_costly(args)
+            matches!(inner.op, Op::Eval | Op::Evalsha | Op::Fcall | Op::Exec)
+                && is_known
+                && spec.class(args).is_expensive()
         };
         let is_unlogged = has_inner && self.clock().log_version().has_trials() && is_script_or_transaction();
         match is_unlogged || spec.changes_libraries() {

@@ -1,5 +1,6 @@
 //! Per-database statistics, such as the average TTL. Also estimates the sizes of values and replies.
 
+use crate::redis::class::{MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS};
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::commands::selecting::selected_len;
 use crate::redis::keyspace::commands::streams::reading::XreadArgs;
@@ -11,7 +12,7 @@ use crate::redis::op::Op;
 use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
 use crate::redis::specs::Group;
-use crate::redis::table::{Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
+use crate::redis::table::{Kind, Spec};
 use crate::redis::transaction::Reader;
 use crate::redis::types::{List, Stored};
 use crate::rope::ELEMENT_BYTES;

@@ -27,6 +27,7 @@ use super::scripts::{Host, Program, run_program};
 use super::transactions;
 use super::waiting::{KeyId, may_end_waits};
 use crate::redis::channels::ChannelKind;
+use crate::redis::class::Class;
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -243,7 +244,7 @@ impl Trial<'_> {
         args: &[&[u8]],
         protocol: Protocol,
     ) {
-        let is_rewritten = spec.is_costly(args) || matches!(spec.op, Op::Exec | Op::Once);
+        let is_rewritten = spec.class(args).is_expensive() || matches!(spec.op, Op::Exec | Op::Once);
         let start = self.outcome.len();
         self.mark(if is_rewritten { Mark::Outcome(ticket) } else { Mark::Forwarded { first: ticket, count: 1 } });
         let (marked, mut reply) = (self.outcome.len(), std::mem::take(&mut self.spare_reply));
@@ -278,14 +279,15 @@ impl Trial<'_> {
     ) {
         self.requester = requester;
         self.follows_writes = self.may_defer && self.has_written;
-        self.is_deferred = self.follows_writes && spec.runs_flush(args)
+        let class = spec.class(args);
+        self.is_deferred = self.follows_writes && class == Class::Flush
             || self.may_defer && self.keyspace.is_bulk_removal(spec, args) && self.disk_room.is_ample_for_request(args);
         if self.is_deferred {
             return;
         }
         let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| self.keyspace.used_memory() > max);
-        let is_expensive = spec.is_costly(args) || spec.is_short_transaction();
-        if !is_expensive && spec.kind != Kind::Write {
+        let is_expensive = class.is_expensive() || spec.is_short_transaction();
+        if class == Class::Read {
             return self.keyspace.read_as(self.requester(), spec, args, self.keyspace.time_ms(), reply);
         }
         // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
@@ -296,7 +298,7 @@ impl Trial<'_> {
             !room.is_ample_for(bytes)
                 || !self.keyspace.has_room_to_grow(growth)
                 || !self.majority_capacity.has_room_to_grow(self.keyspace, growth)
-                || self.keyspace.write_may_take_too_many(spec, args)
+                || class == Class::PopWithCount && !self.keyspace.has_room_to_take_all()
         };
         let may_lack_space = (is_full || self.lacks_disk) && spec.may_add(args) || is_full && spec.may_name_key(args);
         if !(is_expensive || may_lack_space || may_fill_disk_or_process()) {

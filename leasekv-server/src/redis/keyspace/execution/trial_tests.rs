@@ -122,7 +122,7 @@ fn a_repeated_field_cannot_make_all_members_compute_a_huge_reply() {
     assert_eq!(run(&mut keyspace, "hgetex h ex 9 fields 2 b b"), "*2 $1 1 $1 1");
     assert_eq!(run(&mut keyspace, "httl h fields 2 a b"), "*2 :-1 :9");
     let plain = words("hgetex h ex 2 fields 2 2 h");
-    assert!(!spec_of(&plain).is_costly(&plain));
+    assert!(!spec_of(&plain).class(&plain).is_expensive());
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::keyspace::Estimate;
 use crate::redis::op::Op;
 use crate::redis::transaction::CATCH_UP;
-use crate::redis::{Error, Kind, Spec};
+use crate::redis::{Class, Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
 use crate::server::session::client::{Client, PendingRequest};
 use crate::server::session::client_budget::waiter_bytes;
@@ -178,16 +178,14 @@ fn enqueue_and_submit(
     // After a change of `notify-keyspace-events`, hold later requests until the change is applied. Otherwise a
     // pipelined `CONFIG GET`, which the server answers at once, would return the old value.
     client.must_drain = spec.op == Op::SetEvents;
-    if client.is_standalone && is_expensive_read(spec, args) && shared.member().has_waiting(request.connection) {
+    if client.is_standalone
+        && spec.class(args) == Class::ExpensiveRead
+        && shared.member().has_waiting(request.connection)
+    {
         client.note_expensive_read();
     }
     if let (Op::Publish | Op::Spublish, [.., channel, _]) = (spec.op, args) {
         client
             .note_deliveries(shared.keyspace().channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel));
     }
-}
-
-/// Whether a request from the standalone port goes into the member's separate queue for expensive reads.
-pub(crate) fn is_expensive_read(spec: &Spec, args: &[&[u8]]) -> bool {
-    spec.kind == Kind::Read && spec.op != Op::Script && spec.is_costly(args)
 }

@@ -143,7 +143,7 @@ fn is_expensive(batch: &Batch) -> bool {
     let is_expensive_request = |args: &[&[u8]]| {
         find_write(args[0]).is_some_and(|spec| {
             let (inner, _) = spec.inner(args);
-            spec.is_costly(args) || matches!(inner.op, Op::Append | Op::Setrange | Op::Spop)
+            spec.class(args).is_expensive() || matches!(inner.op, Op::Append | Op::Setrange | Op::Spop)
         })
     };
     matches!(batch.part(), Some((Record::LastPart(_), _)))
