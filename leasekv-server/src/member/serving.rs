@@ -26,13 +26,13 @@ use super::clients::{
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
-use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::returns::is_plain_pop;
 use crate::redis::keyspace::waiting::empty_poll;
+use crate::redis::keyspace::{GiveUp, PREFETCHED_REQUESTS};
 use crate::redis::packed::unpack_own;
 use crate::redis::rights::Requester;
-use crate::redis::{Error, LogVersion};
+use crate::redis::{Class, Error, LogVersion};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -76,6 +76,8 @@ impl Member {
     /// Like [`submit`](Self::submit), with more details. `interest` says whether `CLIENT TRACKING` or `MONITOR`
     /// concerns the request. `requester` is its user, whose rights also limit the commands that a script calls.
     /// `wants_reply` is `false` if `CLIENT REPLY` suppresses the reply.
+    ///
+    /// Returns the request's class, and an estimate of [the leader's work](super::clients::WINDOW_US) for it.
     pub(crate) fn submit_with(
         &mut self,
         request: Request,
@@ -83,13 +85,19 @@ impl Member {
         requester: Option<Arc<Requester>>,
         wants_reply: bool,
         args: &[&[u8]],
-    ) {
+    ) -> (Class, Duration) {
         let mut request = Submitted { interest, requester, wants_reply, ..Submitted::new(request, args) };
+        let class = request.class;
+        // Expensive reads take turns at their origin.
+        let is_leaders_work = class.needs_trial()
+            && (class != Class::ExpensiveRead || self.clients.path(&request).0 == RequestPath::Direct);
+        let work = is_leaders_work.then(|| self.clients.costs.estimate(&mut request, args, self.core.keyspace()));
         if self.turns_dropping_scripts > 0
             && self.clients.is_half_closed(request.connection)
             && request.spec.has_script(args)
         {
-            return self.clients.close_in_any_state(request.connection);
+            self.clients.close_in_any_state(request.connection);
+            return (class, Duration::ZERO);
         }
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
         // queued here, and the turn checks before appending it to the log.
@@ -106,6 +114,7 @@ impl Member {
             self.admit_pop(&mut request, args);
         }
         self.dispatch(request, args, true);
+        (class, work.unwrap_or_default())
     }
 
     /// Decides how a new pop begins. It either runs as a write at once, or first runs as a read that [only
@@ -158,13 +167,16 @@ impl Member {
 
     /// Routes a request as [`decide`](Self::decide) chooses.
     fn dispatch(&mut self, request: Submitted, args: &[&[u8]], is_new: bool) {
-        let route = self.decide(&request, args, is_new);
+        let route = match self.decide(&request, args, is_new) {
+            Route::Read if self.read(&request, args, false).is_err() => Route::JoinEntry { needs_later_time: true },
+            route => route,
+        };
         let Member { core, clients, requests, .. } = self;
         match route {
-            Route::Drop => {}
+            Route::Drop | Route::Read => {}
             Route::Close => clients.close_in_any_state(request.connection),
             Route::Pause => clients.paused.push(request, args),
-            Route::Read | Route::ReadStale => self.read(&request, args),
+            Route::ReadStale => _ = self.read(&request, args, true),
             Route::RefuseStale => clients.refuse(&request, &Error::LOADING),
             Route::Forward => self.forwarding.origin.add(request, args, core.keyspace(), clients),
             Route::AwaitRound => requests.await_round(request, args, clients),
@@ -237,17 +249,23 @@ impl Member {
         }
     }
 
-    /// Runs a read on this member's data, or pauses the read if too many replies are unsent.
-    fn read(&mut self, request: &Submitted, args: &[&[u8]]) {
+    /// Runs a read on this member's data, or pauses the read if too many replies are unsent. Unless the read
+    /// `may_be_stale`, it fails if it turns out to need an entry.
+    fn read(&mut self, request: &Submitted, args: &[&[u8]], may_be_stale: bool) -> Result<(), GiveUp> {
         assert!(self.core.has_served_version(), "no request is served in an old log version");
         if self.clients.must_pause(request, args) {
-            return self.clients.paused.push(request.clone(), args);
+            self.clients.paused.push(request.clone(), args);
+            return Ok(());
         }
         self.reads.has_readers = true;
         let (keyspace, now_ms) = (self.core.keyspace(), self.core.log_ms());
         self.reads.timed(request.class.is_expensive(), keyspace, || {
+            if !may_be_stale {
+                return self.clients.attempt(request, args, keyspace, now_ms);
+            }
             self.clients.run(request, args, keyspace, |keyspace, reply| request.read(args, keyspace, now_ms, reply));
-        });
+            Ok(())
+        })
     }
 
     /// Once the leadership is confirmed for the oldest request that waits for a round, routes all such requests again.
@@ -369,8 +387,7 @@ impl Member {
     ///
     /// The driver must [submit](Self::submit) requests only while the member is
     /// [`Open`](super::forwarding::Availability::Open). After an expensive read, it
-    /// must hold back the connection's later requests until that read has run. Only further expensive reads may be
-    /// submitted meanwhile.
+    /// must hold back the connection's writes and blocking requests until its earlier requests are answered.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.clients.open_standalone(connection);
         self.keyspace().channels().changed.get_or_insert_default();

@@ -22,10 +22,12 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
 use std::hash::BuildHasherDefault;
 use std::ops::Deref;
 
 use super::blocked::Blocked;
+use super::costs::Costs;
 use super::paused::Paused;
 use super::proposal::TriedReplies;
 use super::replies::Replies;
@@ -34,8 +36,10 @@ use super::returns::Returns;
 use super::served::Served;
 use super::tracking::{Scripts, Tracking};
 use crate::member::log::Core;
+use crate::redis::keyspace::GiveUp;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
+use crate::redis::statistics::Timer;
 use crate::redis::{Error, Keyspace, Reply, unpack};
 use leasekv::consensus::{LogId, Time};
 
@@ -99,6 +103,7 @@ pub(crate) struct Clients {
     pub paused: Paused,
     pub replies: Replies,
     pub tracking: Tracking,
+    pub costs: Costs,
     /// See [`Options::max_reply_bytes`](crate::member::Options::max_reply_bytes).
     pub max_reply_bytes: usize,
 }
@@ -114,6 +119,7 @@ impl Clients {
             paused: Paused::default(),
             replies: Replies::default(),
             tracking: Tracking::default(),
+            costs: Costs::default(),
             max_reply_bytes,
         }
     }
@@ -238,6 +244,11 @@ impl Clients {
         runs_at_log_position
     }
 
+    /// Whether a forwarded request of the connection waits for its position in the log.
+    pub(crate) fn awaits_position(&self, connection: ConnectionId) -> bool {
+        self.table.get(connection).awaiting_position > 0
+    }
+
     /// Records that the log has been applied up to the position of a forwarded request.
     pub(crate) fn note_log_position_reached(&mut self, connection: ConnectionId) {
         if let Some(client) = self.table.standalone_mut(connection) {
@@ -287,22 +298,62 @@ impl Clients {
         &mut self,
         request: &Submitted,
         args: &[&[u8]],
-        mut keyspace: K,
+        keyspace: K,
         command: impl FnOnce(&mut K, &mut Reply<'_>),
     ) {
+        let Ok(()) = self.try_run::<K, Infallible>(request, args, keyspace, |keyspace, reply| {
+            command(keyspace, reply);
+            Ok(())
+        });
+    }
+
+    /// Runs a request at `now_ms`, unless it turns out to need a log entry.
+    pub(crate) fn attempt(
+        &mut self,
+        request: &Submitted,
+        args: &[&[u8]],
+        keyspace: &Keyspace,
+        now_ms: u64,
+    ) -> Result<(), GiveUp> {
+        self.try_run(request, args, keyspace, |keyspace, reply| request.attempt(args, keyspace, now_ms, reply))
+    }
+
+    /// Like [`run`](Self::run). If `command` fails, it must have written no reply, and the request leaves no trace.
+    fn try_run<K: Deref<Target = Keyspace>, E>(
+        &mut self,
+        request: &Submitted,
+        args: &[&[u8]],
+        mut keyspace: K,
+        command: impl FnOnce(&mut K, &mut Reply<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         if request.interest.is_observed() {
             self.tracking.begin_request(request, &keyspace);
             self.tracking.deliver(&mut self.replies);
             request.interest.needs_calls().then(|| keyspace.record_calls());
         }
-        let timer = keyspace.statistics().start(request.spec);
-        self.add_reply(request, |reply| command(&mut keyspace, reply));
-        request.stop_timer(timer, args, &keyspace);
+        let (timer, mut result) = (keyspace.statistics().start(request.spec), Ok(()));
+        self.add_reply(request, |reply| result = command(&mut keyspace, reply));
+        if result.is_err() {
+            self.replies.withhold(<[u8]>::is_empty);
+            self.tracking.resume(None);
+            keyspace.take_calls();
+            return result;
+        }
+        self.stop_timer(request, timer, args, &keyspace);
         self.block_if_empty(request, args, &keyspace);
         if request.interest.is_observed() {
             let scripts = keyspace.take_calls().map(Scripts::Recorded);
             self.tracking.end_request(request, args, self.replies.last(), scripts, &keyspace);
             self.tracking.deliver(&mut self.replies);
+        }
+        result
+    }
+
+    /// Records how long a request has run, unless the server itself has made it.
+    #[inline]
+    pub(crate) fn stop_timer(&mut self, request: &Submitted, timer: Timer, args: &[&[u8]], keyspace: &Keyspace) {
+        if request.has_client() {
+            self.costs.note(request, keyspace.statistics().stop(timer, request.spec, args, Some(request.connection.0)));
         }
     }
 

@@ -12,6 +12,7 @@
 //! | `served` | blocked pops that the leader has run in a trial, and whose replies wait for the commit |
 //! | `returns` | puts back the elements that were popped for clients that have gone |
 //! | `given_up` | drops the writes of clients that have timed out during a long script |
+//! | `costs` | estimates the leader's work for a request, so that connections take turns |
 //! | `tracking` | `CLIENT TRACKING`: sends invalidations to clients that cache keys |
 //! | `claims` | keeps the order of arrival among clients that are blocked at different members |
 //! | `waiters` | the blocking requests, with their states and queues |
@@ -28,6 +29,7 @@ mod blocked;
 mod blocked_tests;
 mod claims;
 mod connections;
+mod costs;
 mod direct;
 mod given_up;
 mod idle;
@@ -45,6 +47,7 @@ pub(crate) use blocked::may_wait;
 pub(super) use blocked::{Admission, Blocked, SkipCheck};
 pub use claims::Claim;
 pub(super) use connections::{Clients, RequestPath};
+pub(crate) use costs::WINDOW_US;
 pub(super) use direct::Requests;
 pub(super) use given_up::GivenUp;
 pub(crate) use paused::{ClientRoom, REPLY_BYTES_PER_TURN};

@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
+use crate::redis::keyspace::GiveUp;
 use crate::redis::packed::{packed_capacity, unpack_own};
 use crate::redis::rights::Requester;
-use crate::redis::statistics::Timer;
 use crate::redis::{Class, Group, Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::Time;
 
@@ -95,6 +95,8 @@ pub(crate) struct Submitted {
     pub is_readonly: bool,
     pub spec: &'static Spec,
     pub class: Class,
+    /// Under which its duration is [remembered](super::costs), if it is.
+    pub cost_kind: Option<u64>,
     pub arrived_at: Time,
     pub interest: Interest,
     /// The client's identity, for checking the permissions of the commands that a script calls. `None` unless this is a
@@ -119,6 +121,7 @@ impl Submitted {
             is_readonly,
             spec,
             class: spec.class(args),
+            cost_kind: None,
             arrived_at,
             interest: Interest::default(),
             requester: None,
@@ -135,6 +138,22 @@ impl Submitted {
             true => keyspace.check_pop(self.spec, args, reply),
             false => keyspace.read_as(self.requester.as_deref(), self.spec, args, now_ms, reply),
         }
+    }
+
+    /// Like [`read`](Self::read), unless the request turns out to need a log entry.
+    #[inline]
+    pub(super) fn attempt(
+        &self,
+        args: &[&[u8]],
+        keyspace: &Keyspace,
+        now_ms: u64,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), GiveUp> {
+        if self.only_checks || self.class == Class::Read {
+            self.read(args, keyspace, now_ms, reply);
+            return Ok(());
+        }
+        keyspace.attempt(self.requester.as_deref(), self.spec, args, now_ms, reply)
     }
 
     /// Whether this is an `XREADGROUP` that finds no data, and so [runs as a read](Self::only_checks) before it blocks.
@@ -162,14 +181,6 @@ impl Submitted {
         if let Some(wait) = wait {
             *total_bytes = *total_bytes - packed.len() + wait.request.len();
             *packed = wait.request;
-        }
-    }
-
-    /// Records how long the request has run, unless the server itself has made it.
-    #[inline]
-    pub(crate) fn stop_timer(&self, timer: Timer, args: &[&[u8]], keyspace: &Keyspace) {
-        if self.has_client() {
-            keyspace.statistics().stop(timer, self.spec, args, Some(self.connection.0));
         }
     }
 

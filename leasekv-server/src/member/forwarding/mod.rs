@@ -41,6 +41,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
+//! | `unsettled` | keeps a connection's requests in order across the origin's queues |
 //! | `origin` | the requests of this member's clients |
 //! | `read_index` | the ReadIndex requests that wait until the leader has confirmed its leadership |
 //! | `inbox` | the requests that the leader has received |
@@ -58,6 +59,7 @@ mod mistakes;
 mod origin;
 mod read_index;
 mod subscribers;
+mod unsettled;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -406,8 +408,8 @@ impl Forwarding {
                 self.time_used_up_by = (!reads.has_time()).then_some(connection);
             }
         }
-        // A read that found an expired key may have queued a *barrier*: an empty request that makes the leader log a
-        // new timestamp. Send that too.
+        // Some requests have turned out to need an entry. Send those too.
+        self.origin.move_to_log(clients);
         self.send_requests(core, clients);
         self.ask_for_time(core);
         self.origin.end_turn();

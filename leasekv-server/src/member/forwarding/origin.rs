@@ -8,7 +8,8 @@
 //!   refers to the front of this queue, and [`Origin::intercept`] answers the request when it applies the mark.
 //! - `reads` has the other reads. Each waits for a *read index*, which is the leader's commit index in its response to
 //!   a ReadIndex request, and runs once that index is applied.
-//! - `expensive` has the expensive reads that are ready to run. They run between entries, within a time budget.
+//! - `expensive` has the expensive reads that are ready to run, and the later reads of their connections. They run between
+//!   entries, within a time budget.
 //!
 //! For example, a client pipelines `GET a`, `SET a 1` and `GET a`. The first `GET` goes into `reads`, and the other two
 //! requests go into `queue`. If the `SET` is about to be applied before the read index has arrived, the first `GET`
@@ -31,9 +32,10 @@ use ::log::error;
 use siphasher::sip::SipHasher13;
 
 use super::mistakes::{Mistake, makes};
+use super::unsettled::Unsettled;
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
-use crate::member::clients::{Clients, ConnectionId, EndedRun, GivenUp, Interest, NOBODY, Submitted, may_wait};
+use crate::member::clients::{Clients, ConnectionId, EndedRun, GivenUp, Submitted, may_wait};
 use crate::member::log::Core;
 use crate::member::message::{Item, Message, Parcel, Restrictions};
 use crate::redis::channels::ChannelKind;
@@ -71,9 +73,6 @@ enum Role {
     /// A blocking request whose client disconnected before the request could be sent. It times out, and pops nothing.
     /// Also an unsent write that is [dropped](Origin::dropped).
     Abandoned,
-    /// A request without a client, for which the origin does nothing. A barrier only makes the leader log an entry with
-    /// a new timestamp, which earlier reads need in order to see that a key has expired.
-    Barrier,
 }
 
 /// A request that is not answered yet.
@@ -102,6 +101,12 @@ impl Pending {
             Some(Scripts::Reported(accesses)) => self.args.len() + accesses.bytes(),
             _ => self.args.len(),
         }
+    }
+
+    /// Whether a request outside the log may be deferred or given up.
+    #[inline]
+    fn is_attempt(&self) -> bool {
+        self.request.class.is_expensive()
     }
 
     #[inline]
@@ -142,6 +147,7 @@ pub(crate) struct Origin {
     /// The expensive reads that are ready to run. They do not run while an entry is applied, because the work for one
     /// entry must be bounded.
     expensive: VecDeque<Pending>,
+    unsettled: Unsettled,
     /// The keys from which a woken pop in `queue`, such as a `BLPOP`, will take an element. The value is the serial
     /// number of the last such pop.
     popping: BTreeMap<KeyId, u64>,
@@ -183,6 +189,7 @@ impl Origin {
             reads: VecDeque::new(),
             unresolved_xreads: VecDeque::new(),
             expensive: VecDeque::new(),
+            unsettled: Unsettled::default(),
             popping: BTreeMap::new(),
             dropped: BTreeMap::new(),
             bytes: 0,
@@ -232,7 +239,14 @@ impl Origin {
         let role = if request.needs_leader() { Role::Write } else { Role::Read };
         let needs_log_position =
             role == Role::Write || request.follows_consumer_creation() || self.awaits_pop(&request, args, keyspace);
-        let runs_at_log_position = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
+        let connection = request.connection;
+        if needs_log_position {
+            if self.unsettled.has(connection) && !clients.awaits_position(connection) {
+                self.unsettled.begin_move(connection, self.next_serial);
+            }
+            self.move_to_log(clients);
+        }
+        let runs_at_log_position = clients.add_forwarded(connection, role == Role::Write, needs_log_position);
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(packed_capacity(args));
         pack(args, &mut packed);
@@ -244,10 +258,35 @@ impl Origin {
             self.unresolved_xreads.push_back((self.next_serial, None));
         }
         let pending = self.new_pending(request, packed, role);
-        match runs_at_log_position {
-            true => self.queue.push_back(pending),
-            false => self.reads.push_back(pending),
+        if runs_at_log_position {
+            return self.queue.push_back(pending);
         }
+        pending.is_attempt().then(|| self.unsettled.add(connection, pending.serial, false));
+        self.reads.push_back(pending);
+    }
+
+    /// Moves the requests that [must move](Unsettled) from `expensive` and `reads` to `queue`.
+    pub(super) fn move_to_log(&mut self, clients: &mut Clients) {
+        let Some(first) = self.unsettled.first_to_move() else { return };
+        let later = self.reads.split_off(self.reads.partition_point(|read| read.serial < first));
+        for (all, is_deferred) in [(std::mem::take(&mut self.expensive), true), (later, false)] {
+            for pending in all {
+                if self.unsettled.must_move(pending.request.connection, pending.serial) {
+                    self.finish(&pending, clients);
+                    self.add_again(pending, clients);
+                } else {
+                    (if is_deferred { &mut self.expensive } else { &mut self.reads }).push_back(pending);
+                }
+            }
+        }
+        self.unsettled.end_moves();
+    }
+
+    /// Adds a request that was [finished](Self::finish) without a reply to `queue`, as if it had just arrived.
+    fn add_again(&mut self, Pending { request, args, role, .. }: Pending, clients: &mut Clients) {
+        clients.add_forwarded(request.connection, role == Role::Write, true);
+        let pending = self.new_pending(request, args, role);
+        self.queue.push_back(pending);
     }
 
     fn new_pending(&mut self, request: Submitted, args: Vec<u8>, role: Role) -> Pending {
@@ -364,6 +403,8 @@ impl Origin {
         debug_assert_eq!(self.bytes, all().map(Pending::bytes).sum::<usize>());
         debug_assert!([&self.queue, &self.reads].iter().all(|it| it.iter().is_sorted_by(|a, b| a.serial < b.serial)));
         debug_assert!(self.reads.iter().is_sorted_by_key(|read| read.read_index.is_none()));
+        let attempts = || self.reads.iter().filter(|read| read.is_attempt()).count();
+        debug_assert_eq!(self.unsettled.totals(), (attempts(), self.expensive.len()));
         debug_assert!(self.announced_left == 0 && !self.is_in_outcome, "an entry has whole requests");
         if let Some(Run { sent, ever_sent, .. }) = self.run {
             assert!(sent <= ever_sent && ever_sent <= self.queue.len());
@@ -566,8 +607,8 @@ impl Origin {
     /// Runs the reads whose read index has been applied.
     ///
     /// Keys expire only when an entry with a later timestamp is applied. So if the TTL of a read's key has ended since
-    /// the last entry, the read needs a new entry. It waits for a later request in `queue`, and runs when that
-    /// request's entry is applied. If there is no such request, a [`Role::Barrier`] is queued.
+    /// the last entry, the read needs a new entry, and moves to `queue`. If a later request of its connection is there
+    /// already, the read waits for that one's entry instead.
     pub(super) fn answer_ready_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
         let mut count = 0;
         while let Some(read) = self.reads.front()
@@ -580,22 +621,24 @@ impl Origin {
             }
             count += 1;
             if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
-                if self.queue.back().is_none_or(|last| last.serial < read.serial) {
-                    let request = Submitted {
-                        connection: NOBODY,
-                        interest: Interest::default(),
-                        requester: None,
-                        is_returnable: false,
-                        ..read.request
-                    };
-                    let barrier = self.new_pending(request, Vec::new(), Role::Barrier);
-                    self.queue.push_back(barrier);
+                if clients.awaits_position(read.request.connection) {
+                    return;
                 }
-                return;
+                let read = &mut self.reads[0];
+                self.unsettled.begin_move(read.request.connection, read.serial);
+                if read.request.spec.may_block() && read.request.class.is_read() {
+                    read.request.resolve_stream_start(&mut read.args, &mut self.bytes, keyspace);
+                }
             }
-            let read = self.reads.pop_front().expect("it was just looked at");
-            self.read_or_defer(read, keyspace, clients);
+            self.start_first_read(keyspace, clients);
         }
+    }
+
+    fn start_first_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
+        let read = self.reads.pop_front().expect("it was just looked at");
+        let (connection, is_attempt) = (read.request.connection, read.is_attempt());
+        self.read_or_defer(read, keyspace, clients);
+        is_attempt.then(|| self.unsettled.remove(connection, false));
     }
 
     /// The connection whose expensive read runs next.
@@ -606,7 +649,8 @@ impl Origin {
     /// Runs the next expensive read, if there is one.
     pub(super) fn run_expensive_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         if let Some(read) = self.expensive.pop_front() {
-            self.read(&read, keyspace, clients);
+            self.unsettled.remove(read.request.connection, true);
+            self.read(read, keyspace, clients);
         }
     }
 
@@ -615,29 +659,32 @@ impl Origin {
         self.expensive.make_contiguous().sort_by_key(|read| read.request.connection == connection);
     }
 
-    /// Runs a read now, or moves it to `expensive` if it is expensive.
+    /// Runs a read now, unless it is expensive, or an earlier request of its connection is deferred.
     fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
-        let is_expensive = read.request.class.is_expensive();
-        match is_expensive {
-            true => self.expensive.push_back(read),
-            false => {
-                self.read(&read, keyspace, clients);
-                self.recycle(read);
-            }
+        if !read.request.class.is_expensive() && !self.unsettled.has_deferred(read.request.connection) {
+            return self.read(read, keyspace, clients);
         }
+        self.unsettled.add(read.request.connection, read.serial, true);
+        self.expensive.push_back(read);
     }
 
-    /// Runs a read and buffers its reply. The read is dropped if its client has disconnected, and is paused if the
-    /// client must first take earlier replies.
-    fn read(&mut self, read: &Pending, keyspace: &Keyspace, clients: &mut Clients) {
-        if self.finish(read, clients) {
-            let (request, args) = (&read.request, read.args());
+    /// Runs a read and buffers its reply, unless it moves to `queue`. The read is dropped if its client has
+    /// disconnected, and is paused if the client must first take earlier replies.
+    fn read(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
+        let (is_connected, request) = (self.finish(&read, clients), &read.request);
+        let mut must_move = self.unsettled.must_move(request.connection, read.serial);
+        if is_connected && !must_move {
+            let (args, now_ms) = (read.args(), read.read_index.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms()));
             if clients.must_pause(request, &args) {
                 return clients.paused.push(request.clone(), &args);
             }
-            let now_ms = read.read_index.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
-            clients.run(request, &args, keyspace, |keyspace, reply| request.read(&args, keyspace, now_ms, reply));
+            must_move = clients.attempt(request, &args, keyspace, now_ms).is_err();
         }
+        if !must_move {
+            return self.recycle(read);
+        }
+        self.unsettled.begin_move(request.connection, read.serial);
+        self.add_again(read, clients);
     }
 
     /// Removes a request from the byte count and from its connection's count of pending requests. Returns whether its
@@ -683,6 +730,7 @@ impl Origin {
                     let Submitted { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
+                clients.costs.note(&write.request, Some(write.took.unwrap_or_default()).filter(|_| bytes != DROPPED));
                 if bytes == DROPPED {
                     self.dropped.insert(write.request.connection, write.serial..self.next_serial);
                     clients.close(write.request.connection);
@@ -720,7 +768,7 @@ impl Origin {
                 self.recycle(write);
             }
         }
-        // Reads, barriers and abandoned requests are not written to the log. Handle those that come next.
+        // Reads and abandoned requests are not written to the log. Handle those that come next.
         while self.announced_left > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
             self.announced_left -= 1;
             let next = self.take_first(keyspace, clients);
@@ -753,8 +801,9 @@ impl Origin {
     /// their arrival. The reads cannot wait any longer, because they must not see the effect of the queued request.
     fn run_earlier_reads(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         let serial = self.queue.front().map_or(0, |first| first.serial);
-        while let Some(read) = self.reads.pop_front_if(|read| read.serial < serial) {
-            self.read_or_defer(Pending { read_index: None, ..read }, keyspace, clients);
+        while let Some(read) = self.reads.front_mut().filter(|read| read.serial < serial) {
+            read.read_index = None;
+            self.start_first_read(keyspace, clients);
         }
     }
 
@@ -792,6 +841,7 @@ impl Origin {
     /// to send in a new run.
     pub(super) fn drop_connections(&mut self, connections: &BTreeSet<ConnectionId>) {
         self.bytes = 0;
+        connections.iter().for_each(|connection| self.unsettled.forget(*connection));
         for queue in [&mut self.queue, &mut self.reads, &mut self.expensive] {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
             self.bytes += queue.iter().map(Pending::bytes).sum::<usize>();
@@ -823,7 +873,7 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 #[cfg(test)]
 impl Origin {
     pub(crate) fn has_return(&self) -> bool {
-        let mut own = self.queue.iter().filter(|it| it.request.connection == NOBODY && it.role == Role::Write);
+        let mut own = self.queue.iter().filter(|it| !it.request.has_client() && it.role == Role::Write);
         own.any(|it| crate::redis::keyspace::returns::Popped::decode(it.request.spec, &it.args(), 0).is_some())
     }
 }

@@ -58,11 +58,12 @@ impl Reads {
     }
 
     /// Calls `read`. If it is expensive, charges its duration to this turn's time budget.
-    pub(crate) fn timed(&mut self, is_expensive: bool, keyspace: &Keyspace, read: impl FnOnce()) {
+    pub(crate) fn timed<R>(&mut self, is_expensive: bool, keyspace: &Keyspace, read: impl FnOnce() -> R) -> R {
         let stopwatch = &keyspace.limits().stopwatch;
         let started = is_expensive.then(|| stopwatch.read());
-        read();
+        let result = read();
         self.time += started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
+        result
     }
 
     /// Resets the time budget. Returns whether reads used it up in the last turn.

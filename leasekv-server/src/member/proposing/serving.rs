@@ -85,7 +85,7 @@ pub(super) fn serve_pops(
                 Some(error) => reply.error(&error),
                 None => trial.request(request.spec, &args, reply),
             });
-            request.stop_timer(timer, &args, trial.keyspace());
+            clients.stop_timer(&request, timer, &args, trial.keyspace());
             if !writes.is_empty() {
                 clients.returns.note_logging(&request, term, writes.start);
             }

@@ -109,7 +109,7 @@ pub(super) fn try_proposal(
                 trial.keyspace().take_calls();
                 break;
             }
-            request.stop_timer(timer, &args, trial.keyspace());
+            clients.stop_timer(request, timer, &args, trial.keyspace());
             if !writes.is_empty() {
                 clients.returns.note_logging(request, term, writes.start);
             }

@@ -42,6 +42,7 @@ mod token_tests;
 pub(crate) use capacity::Shortage;
 pub(crate) use clock::Clock;
 pub(crate) use commands::streams;
+pub(crate) use execution::attempt::GiveUp;
 pub(crate) use execution::padding_bytes;
 pub(crate) use execution::prefetch::PREFETCHED_REQUESTS;
 pub(crate) use execution::returns;
@@ -236,6 +237,10 @@ impl Keyspace {
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
         let expiries = self.replicated.databases.all().filter_map(|(_, items)| items.next_expiry_ms());
         expiries.min()
+    }
+
+    fn has_expired_by(&self, now_ms: u64) -> bool {
+        self.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms)
     }
 
     /// Like [`next_expiry_ms`](Self::next_expiry_ms), but also for the tokens of `ONCE`.

@@ -110,7 +110,7 @@ fn trimmed(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// `redis.log(level, word, ...)`. A legacy script logs nothing, because it runs on all members and at every start.
+/// `redis.log(level, word, ...)`.
 fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() < 2 {
         return raise("ERR redis.log() requires two arguments or more.");
@@ -123,7 +123,7 @@ fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
         Some(3) => Level::Warn,
         Some(_) => return raise("ERR Invalid debug level."),
     };
-    if !host.is_legacy() && log::log_enabled!(level) {
+    if log::log_enabled!(level) && host.budget.may_log() {
         let mut message = Vec::new();
         for word in (2..=args.count()).filter_map(|position| text(args.get(position))) {
             let room = MAX_LOGGED_BYTES.saturating_sub(message.len());

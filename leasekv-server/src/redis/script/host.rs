@@ -28,6 +28,11 @@ pub(super) trait Account {
     /// Announces that the running function needs `bytes` outside of Lua, in total, until it returns.
     fn hold(&self, bytes: usize) -> std::result::Result<(), ScriptError>;
 
+    /// Whether the script may write to the server's log. A legacy script runs on all members and at every start.
+    fn may_log(&self) -> bool {
+        false
+    }
+
     /// Announces one more element for a table that has `len` of them, and ends an earlier [`hold`](Self::hold). A full
     /// table doubles, and Lua cannot refuse that while a library function runs.
     fn grow_table(&self, len: usize, is_list: bool) -> std::result::Result<(), ScriptError> {

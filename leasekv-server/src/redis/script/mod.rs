@@ -78,6 +78,16 @@ pub trait Runner {
     /// Returns the most memory that the script may use, or `None` if it must stop now. It uses `script_bytes` now.
     fn allowance(&mut self, script_bytes: usize) -> Option<usize>;
 
+    /// Whether the script is stopped although it has reached no limit, so that Lua's state can be kept.
+    fn has_given_up(&self) -> bool {
+        false
+    }
+
+    /// Is asked before the script writes to the server's log.
+    fn may_log(&self) -> bool {
+        true
+    }
+
     /// The version of the cluster's log. It decides which version of Redis the script sees.
     fn log_version(&self) -> u32 {
         LogVersion::LATEST.number()

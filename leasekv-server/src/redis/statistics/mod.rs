@@ -225,6 +225,14 @@ impl Statistics {
         }
     }
 
+    /// Counts a script's successful calls of one command, which have taken `total` together.
+    pub(super) fn note_script_calls(&self, spec: &Spec, count: u32, total: Duration) {
+        if let Some(usage) = self.commands.get(usize::from(spec.number)) {
+            usage.calls.add(count.into());
+            usage.durations().add((total / count).as_nanos() as u64, count.into());
+        }
+    }
+
     /// Counts a request that was not run. It may be invalid.
     pub(crate) fn note_rejected(&self, args: &[&[u8]], error: &[u8]) {
         let spec = find(args[0]).filter(|spec| !spec.is_subcommand()).and_then(|spec| match args.get(1) {
@@ -265,12 +273,11 @@ impl Statistics {
     }
 
     /// Call this right after a command has run. `connection` is `None` for a part of a script or a transaction. `args`
-    /// may have the prefix of a database.
+    /// may have the prefix of a database. Returns the duration, if the command was timed.
     #[inline]
-    pub fn stop(&self, timer: Timer, spec: &Spec, args: &[&[u8]], connection: Option<u64>) {
-        if let Timer(Some(started)) = timer {
-            self.note_duration(self.now().saturating_sub(started), spec, args, connection);
-        }
+    pub fn stop(&self, timer: Timer, spec: &Spec, args: &[&[u8]], connection: Option<u64>) -> Option<Duration> {
+        let duration = timer.0.map(|started| self.now().saturating_sub(started));
+        duration.inspect(|duration| self.note_duration(*duration, spec, args, connection))
     }
 
     /// Like [`stop`](Self::stop), for a duration that was measured elsewhere.

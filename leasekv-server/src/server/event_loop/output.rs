@@ -205,6 +205,15 @@ impl Output {
             shared.metrics.output_bytes += sent_bytes as u64;
         }
         match sent {
+            // The client has gone, but the requests that it has sent must still run. Reading finds their end.
+            Err(_)
+                if connection.client().is_some()
+                    && !connection.is_closing
+                    && (connection.is_paused || connection.is_ready) =>
+            {
+                connection.output.discard(&mut connection.stream);
+                (connection.is_half_closed, connection.stuck_since) = (true, None);
+            }
             Err(error) => return close(&connection, &error.to_string(), shared),
             Ok(true) => connection.stuck_since = None,
             Ok(false) => {

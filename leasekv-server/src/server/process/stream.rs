@@ -295,6 +295,14 @@ impl Output {
         }
     }
 
+    /// Drops all that could not be sent to `to`. rustls would otherwise try again, and fail, before each read.
+    pub(crate) fn discard(&mut self, to: &mut Stream) {
+        *self = Output::with_idle_capacity(self.idle_capacity);
+        while let Stream::Accepted(stream) = to
+            && stream.conn.write_tls(&mut io::sink()).is_ok_and(|count| count > 0)
+        {}
+    }
+
     /// Removes the sent bytes from the front of the buffer. This moves all remaining bytes, so it is done only once
     /// more than half of the buffer has been sent.
     fn drop_sent(&mut self) {

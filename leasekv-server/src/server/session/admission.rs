@@ -42,13 +42,13 @@ use super::facts::Facts;
 use super::shared::Shared;
 use super::{client_budget, slots};
 use crate::budget::Budget;
-use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
+use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES, may_wait};
 use crate::redis::database::with_prefix;
 use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
 use crate::redis::op::Op;
 use crate::redis::request_limits::{ALWAYS_ALLOWED_BYTES, Threshold};
 use crate::redis::rights::Denial;
-use crate::redis::{self, Class, Error, Kind, Spec};
+use crate::redis::{self, Error, Kind, Spec};
 use leasekv::consensus::Time;
 
 /// The server pauses reading from a client that has this many requests in flight. (A real server uses the `usual` value
@@ -57,8 +57,6 @@ use leasekv::consensus::Time;
 const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
-/// While a client waits for an expensive read, it may have at most this many unanswered reads.
-const MAX_EXPENSIVE_READS: Budget = Budget { usual: 32, least: 2 };
 /// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
@@ -216,11 +214,7 @@ pub(super) fn decide<'a>(
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::KEY_ACCESS_FORBIDDEN));
     }
-    // Expensive reads wait in a separate queue of the member, and any other request would overtake them. So only a
-    // limited number of further expensive reads may follow before the replies arrive.
-    if client.awaits_expensive_read()
-        && (client.waiting_reads() >= MAX_EXPENSIVE_READS.get() || spec.class(request.args) != Class::ExpensiveRead)
-    {
+    if client.awaits_expensive_read() && !may_follow_expensive_read(spec, request.args, client) {
         return Decision::Hold(Hold::EarlierReplies);
     }
     if transactions::is_queued(client, spec) {
@@ -243,6 +237,16 @@ pub(super) fn decide<'a>(
         };
     }
     Decision::Run(spec)
+}
+
+/// Whether a request submits nothing to the member, or only a read that does not block.
+fn may_follow_expensive_read(spec: &Spec, args: &[&[u8]], client: &Client) -> bool {
+    match spec.op {
+        _ if transactions::is_queued(client, spec) => true,
+        Op::Echo | Op::Multi | Op::Ping | Op::Select => true,
+        Op::Exec => client.watches.is_empty() && client.transaction.as_ref().is_some_and(|it| it.only_reads()),
+        _ => spec.kind == Kind::Read && !may_wait(spec, args),
+    }
 }
 
 /// The reply to a request whose copies, or whose waiter, this member has no memory for.
@@ -326,7 +330,7 @@ enum Awaited {
     CatchingUp,
     /// Memory for replies, which is freed when this client or others read their replies.
     Memory,
-    /// The number or size of unanswered requests must fall below the limit for this client, or for the whole member.
+    /// The number, size or expected work of unanswered requests must fall below the limit for this client, or for the whole member.
     RequestCapacity,
 }
 
@@ -354,6 +358,7 @@ fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Optio
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING.get()
         || client.expected_bytes() >= MAX_EXPECTED_BYTES.get()
+        || client.has_full_window()
         || load.has_paused_reads
         || !server.has_room()
     {

@@ -187,8 +187,6 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
         Hold::Start => caller.client.awaits_start = true,
-        // The catch-up read would overtake the client's queued expensive read, so wait for that reply first.
-        Hold::CatchUp if caller.client.awaits_expensive_read() => caller.client.must_drain = true,
         Hold::CatchUp => {
             submitting::catch_up(caller, shared, now);
             caller.client.must_drain = true;

@@ -302,18 +302,18 @@ impl Keyspace {
     /// behind `now_ms`. The lag would give a wrong result if a requested key or field has expired since the last entry.
     ///
     /// If the command has no keys at fixed positions, as with `SCAN`, `XREAD` or the patterns of `SORT`, any expired key
-    /// in the database counts. A script can select any database.
+    /// in the database counts. A script finds out in an [attempt](super::attempt), unless it is in a transaction.
     pub(crate) fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
-        let has_expired_key = || self.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
-        match spec.op {
-            Op::EvalRo | Op::EvalshaRo | Op::FcallRo => return has_expired_key(),
-            Op::Exec => return commands(args).any(|(spec, args)| self.read_needs_entry(spec, &args, now_ms)),
-            _ => {}
+        if spec.op == Op::Exec {
+            return commands(args).any(|(spec, args)| match spec.is_script(&args) {
+                true => self.has_expired_by(now_ms),
+                false => self.read_needs_entry(spec, &args, now_ms),
+            });
         }
         let spec = if spec.op == Op::Container { look_up(args).unwrap_or(spec) } else { spec };
-        let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
+        let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms) && !spec.is_script(args);
         let reads_all = spec.keys.0 == 0 || spec.op == Op::Sort;
         let fields = args.get(2..).filter(|_| matches!(spec.op, Op::FieldRead | Op::FieldTtl));
         is_any && (reads_all || spec.keys(args).any(|key| items.expires_by(key, fields, now_ms)))

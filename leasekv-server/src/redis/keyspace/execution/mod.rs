@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `dispatch` | runs one read or write |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
+//! | `attempt` | runs a request without a log entry, unless it turns out to need one |
 //! | `once` | runs a write at most once for a token |
 //! | `functions` | loads, lists and deletes libraries of functions |
 //! | `old_scripts` | runs scripts as log versions up to 4 do |
@@ -16,6 +17,7 @@
 //! | `counting` | counts hits, misses and expired keys |
 //! | `prefetch` | loads the keys of the next requests into the processor's cache |
 
+pub(super) mod attempt;
 mod counting;
 mod dispatch;
 #[cfg(test)]

@@ -38,10 +38,10 @@ pub(super) trait Host {
     fn held_bytes(&self) -> usize;
 }
 
-struct Reader<'k> {
-    keyspace: &'k Keyspace,
-    requester: Option<&'k Requester>,
-    now_ms: u64,
+pub(super) struct Reader<'k> {
+    pub keyspace: &'k Keyspace,
+    pub requester: Option<&'k Requester>,
+    pub now_ms: u64,
 }
 
 impl Host for Reader<'_> {
@@ -160,6 +160,23 @@ pub(super) enum Program {
     Function(Arc<Library>, usize),
 }
 
+impl Program {
+    pub(super) fn run(
+        &self,
+        args: &[&[u8]],
+        rules: Rules,
+        runner: &mut dyn Runner,
+        reply: &mut Reply,
+    ) -> Result<(), Failure> {
+        let script = match self {
+            Program::Known(known) => Script { sha1: &known.sha1, text: &known.text },
+            Program::Script(sha1, text) => Script { sha1, text },
+            Program::Function(library, at) => return library.call(&library.functions[*at], args, rules, runner, reply),
+        };
+        script::run_under(script, args, rules, runner, reply)
+    }
+}
+
 /// Runs a script or a function. `args` is the request without a prefix.
 pub(super) fn run_program(
     host: &mut dyn Host,
@@ -169,17 +186,8 @@ pub(super) fn run_program(
     is_readonly: bool,
     reply: &mut Reply,
 ) -> CommandResult {
-    let keyspace = host.keyspace();
-    let unix_us = keyspace.clock().to_unix_us(keyspace.ticks().take(host.now_ms().saturating_mul(1_000)));
-    let random_seed = keyspace.local.rng.as_ref().unwrap_or(&Rng::new(unix_us)).next();
-    let rules = Rules { is_readonly, unix_us, random_seed };
-    run_lua(host, database, reply, |runner, reply| match program {
-        Program::Known(known) => {
-            script::run_under(Script { sha1: &known.sha1, text: &known.text }, args, rules, runner, reply)
-        }
-        Program::Script(sha1, text) => script::run_under(Script { sha1, text }, args, rules, runner, reply),
-        Program::Function(library, position) => library.call(&library.functions[*position], args, rules, runner, reply),
-    })
+    let rules = host.keyspace().script_rules(host.now_ms(), is_readonly);
+    run_lua(host, database, reply, |runner, reply| program.run(args, rules, runner, reply))
 }
 
 /// Calls `work`, which runs Lua, under the request's limits.
@@ -211,6 +219,12 @@ pub(super) fn run_lua<T>(
 }
 
 impl Keyspace {
+    /// Gives a script that runs at `now_ms` its own time and random numbers.
+    pub(super) fn script_rules(&self, now_ms: u64, is_readonly: bool) -> Rules {
+        let unix_us = self.clock().to_unix_us(self.ticks().take(now_ms.saturating_mul(1_000)));
+        Rules { is_readonly, unix_us, random_seed: self.local.rng.as_ref().unwrap_or(&Rng::new(unix_us)).next() }
+    }
+
     #[cfg(test)]
     pub(crate) fn script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
         match self.replicated.scripts.get(sha1) {

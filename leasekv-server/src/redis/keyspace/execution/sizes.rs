@@ -108,6 +108,14 @@ fn selected_bytes(items: &Items, spec: &Spec, args: &[&[u8]], all: Stored) -> Op
 }
 
 impl Keyspace {
+    /// The memory of the largest among the first few keys of a request.
+    pub(crate) fn largest_key_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+        let (database, args) = split_prefix(args);
+        let items = self.replicated.databases.get(database);
+        let found = spec.keys(args).take(4).filter_map(|key| items.at(&items.locate(key)));
+        found.map(|item| item.size().footprint).max().unwrap_or(0)
+    }
+
     /// Estimates how many bytes of stored data the reply to a request will contain. The estimate is based on the
     /// current values, and ignores pending writes.
     pub(crate) fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {

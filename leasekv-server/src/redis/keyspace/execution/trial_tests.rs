@@ -130,12 +130,11 @@ fn a_read_waits_for_the_log_in_any_database_that_it_can_select() {
     let mut keyspace = Keyspace::latest(1);
     run(&mut keyspace, "#1 set k v px 5");
     let waits = |line: &str, now_ms| keyspace.read_needs_entry(spec_of(&words(line)), &words(line), now_ms);
-    for line in ["eval_ro text 0", "evalsha_ro sha1 0"] {
-        assert_eq!([waits(line, 4), waits(line, 5)], [false, true], "{line}");
-    }
     assert!(!waits("get k", 5));
     let waits = |line: &str, now_ms| keyspace.read_needs_entry(&EXEC_READS, &[b"exec", &packed(&[line])], now_ms);
-    assert_eq!([waits("#1 get k", 4), waits("#1 get k", 5)], [false, true]);
+    for line in ["#1 get k", "eval_ro text 0", "evalsha_ro sha1 0"] {
+        assert_eq!([waits(line, 4), waits(line, 5)], [false, true], "{line}");
+    }
     assert!(!waits("xpending s g", 1) && !waits("xinfo consumers s g", 1), "idle times need no entry");
 }
 

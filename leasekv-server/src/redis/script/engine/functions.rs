@@ -86,6 +86,10 @@ pub(in crate::redis::script) fn call_function(
         let result = engine.run(request, FUNCTION, reply, |stack| {
             engine.push_function(stack, used.insert(engine.library(sha1, &request.body)?), name, request)
         });
+        // A function that was stopped may have left its library's variables half changed.
+        if result.is_err() && engine.state.meter.check().is_err() {
+            engine.libraries.loaded.borrow_mut().remove(sha1);
+        }
         let weight = engine.state.meter.weight();
         if let Some(library) = used.filter(|it| weight > it.weight.get() + MAX_ADDED_WEIGHT) {
             library.weight.set(weight);

@@ -323,6 +323,10 @@ impl Account for Meter {
         self.burn(bytes / BYTES_PER_UNIT)
     }
 
+    fn may_log(&self) -> bool {
+        self.with_runner(|runner| runner.may_log()) != Some(false)
+    }
+
     fn hold(&self, bytes: usize) -> Result<(), ScriptError> {
         // The limit keeps sums of sizes from overflowing.
         let bytes = bytes.min(usize::MAX / 4);

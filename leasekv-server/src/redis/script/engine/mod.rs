@@ -117,7 +117,8 @@ fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> R
     engine.follow_version(runner.log_version()).expect("no limit applies yet");
     let result = engine.state.watch(runner, || work(&engine));
     let max_peak = MAX_KEPT_BYTES + engine.libraries.loading_bytes.get();
-    if result.is_ok() && engine.state.meter.peak() <= max_peak && engine.state.lua.used_memory() <= MAX_STATE_BYTES {
+    let is_reusable = result.is_ok() || runner.has_given_up();
+    if is_reusable && engine.state.meter.peak() <= max_peak && engine.state.lua.used_memory() <= MAX_STATE_BYTES {
         ENGINE.set(Some(engine));
     }
     result

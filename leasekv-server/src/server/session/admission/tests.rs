@@ -273,15 +273,15 @@ fn some_commands_follow_the_earlier_requests_of_their_pipeline() {
 }
 
 #[test]
-fn only_an_expensive_read_follows_an_expensive_read() {
-    let (mut busy, server) = (client(|it| add_reads(it, 1)), Server::default());
+fn only_reads_that_do_not_block_follow_an_expensive_read() {
+    let (mut busy, server) = (client(|it| add_reads(it, 1_000)), Server::default());
     busy.note_expensive_read();
-    assert_eq!(outcome(&busy, "keys *", &server), "Run");
-    assert_eq!(outcome(&busy, "get a", &server), "EarlierReplies");
-    add_reads(&mut busy, 30);
-    assert_eq!(outcome(&busy, "keys *", &server), "Run");
-    add_reads(&mut busy, 1);
-    assert_eq!(outcome(&busy, "keys *", &server), "EarlierReplies");
+    for line in ["keys *", "get a", "xread streams s 0", "multi", "ping"] {
+        assert_eq!(outcome(&busy, line, &server), "Run", "{line}");
+    }
+    for line in ["set a 1", "xread block 0 streams s $", "watch a", "script flush"] {
+        assert_eq!(outcome(&busy, line, &server), "EarlierReplies", "{line}");
+    }
 }
 
 #[test]

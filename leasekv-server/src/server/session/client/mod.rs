@@ -37,7 +37,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::budget::Budget;
-use crate::member::{ConnectionId, Member, Port, Viewers};
+use crate::member::{ConnectionId, Member, Port, Viewers, WINDOW_US};
 use crate::redis::reply::Shape;
 use crate::redis::rights::{DEFAULT_USER, Requester, Rights, User};
 use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec, look_up, pack, unpack};
@@ -199,8 +199,8 @@ struct Backlog {
     pending: VecDeque<Unanswered>,
     /// How many of them are reads.
     reads: usize,
-    /// Whether the newest unanswered request is an expensive read, which other requests could overtake.
-    ends_with_expensive_read: bool,
+    /// Whether there has been an expensive read since all requests were last answered.
+    has_expensive_read: bool,
     /// The packed arguments of the newest unanswered request, if it is a blocking request from a named user. Otherwise
     /// empty. They are needed to check the request again if the user's permissions change.
     blocking_request: Vec<u8>,
@@ -210,6 +210,8 @@ struct Backlog {
     deliveries: usize,
     /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
+    /// The sum of their `work`.
+    expected_work: Duration,
     /// An upper bound on the size of any unanswered write. Used to estimate reply sizes, because a pipelined read may
     /// return the value that is being written.
     longest_write: QueueMax,
@@ -235,6 +237,8 @@ struct Unanswered {
     /// The number of bytes in `held_replies` to send right after this request's reply. In the pipeline `SET`, `PING`,
     /// the reply `+PONG\r\n` is ready first but must wait, so this field is 7 for the `SET`.
     following: usize,
+    /// An estimate of how long it will keep the leader busy.
+    work: Duration,
     /// The command's [number](crate::redis::Spec::number), for the statistics.
     command: u16,
     /// Whether the reply is dropped because of `CLIENT REPLY`.
@@ -253,9 +257,10 @@ impl Backlog {
         self.answered += 1;
         self.reads -= usize::from(!oldest.request.is_write);
         if self.pending.is_empty() {
-            (self.ends_with_expensive_read, self.deliveries, self.blocking_request) = (false, 0, Vec::new());
+            (self.has_expensive_read, self.deliveries, self.blocking_request) = (false, 0, Vec::new());
         }
         self.expected_bytes -= oldest.request.reply_bytes;
+        self.expected_work -= oldest.work;
         self.longest_write.remove_first(self.pending.len());
         Some(oldest)
     }
@@ -468,14 +473,24 @@ impl Client {
         self.backlog.reads
     }
 
-    /// Whether the client is waiting for an expensive read. If so, it may submit only more expensive reads. The member
-    /// keeps expensive reads in a separate queue, so any other request would overtake them.
+    /// Whether the client may be waiting for an expensive read, or for the reads behind it. The member keeps those in a
+    /// separate queue, so a write would overtake them.
     pub(super) fn awaits_expensive_read(&self) -> bool {
-        self.backlog.ends_with_expensive_read
+        self.backlog.has_expensive_read
     }
 
     pub(super) fn note_expensive_read(&mut self) {
-        self.backlog.ends_with_expensive_read = true;
+        self.backlog.has_expensive_read = true;
+    }
+
+    /// Records how long the newest request is expected to keep the leader busy.
+    pub(super) fn note_work(&mut self, work: Duration) {
+        self.backlog.pending.back_mut().expect("the request was added").work = work;
+        self.backlog.expected_work += work;
+    }
+
+    pub(super) fn has_full_window(&self) -> bool {
+        self.backlog.expected_work >= Duration::from_micros(WINDOW_US.get() as u64)
     }
 
     /// Counts the receivers of a message that the client has just published. At [`MAX_DELIVERIES`], the client must
@@ -569,6 +584,7 @@ impl Client {
         self.backlog.pending.push_back(Unanswered {
             request,
             following: 0,
+            work: Duration::ZERO,
             command: self.command,
             is_silent: self.reply_mode.is_silent(),
         });

@@ -76,6 +76,11 @@ impl Transaction {
         self.count
     }
 
+    /// Whether `EXEC` will submit only a read, if the client has no watches.
+    pub(crate) fn only_reads(&self) -> bool {
+        !self.needs_entry && !self.has_server_command
+    }
+
     /// The number of the database that is selected after `EXEC`.
     pub(crate) fn database(&self) -> usize {
         self.database

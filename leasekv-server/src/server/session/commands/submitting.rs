@@ -174,14 +174,13 @@ fn enqueue_and_submit(
         arrived_at: now,
     };
     let requester = has_script.then(|| client.requester(caller.from));
-    shared.node.member.submit_with(request, interest, requester, !client.reply_mode.is_silent(), args);
+    let (class, work) =
+        shared.node.member.submit_with(request, interest, requester, !client.reply_mode.is_silent(), args);
+    client.note_work(work);
     // After a change of `notify-keyspace-events`, hold later requests until the change is applied. Otherwise a
     // pipelined `CONFIG GET`, which the server answers at once, would return the old value.
     client.must_drain = spec.op == Op::SetEvents;
-    if client.is_standalone
-        && spec.class(args) == Class::ExpensiveRead
-        && shared.member().has_waiting(request.connection)
-    {
+    if client.is_standalone && class == Class::ExpensiveRead && shared.member().has_waiting(request.connection) {
         client.note_expensive_read();
     }
     if let (Op::Publish | Op::Spublish, [.., channel, _]) = (spec.op, args) {

@@ -1,0 +1,81 @@
+//! Estimates how long a request will keep the leader busy, so that connections take turns.
+//!
+//! Requests enter the log in the order of their arrival, and forwarded ones cannot be reordered once they have numbers.
+//! So 3,000 slow `LREM`s in one pipeline would delay all later writes of their member. The driver therefore stops reading
+//! from a connection while the estimates for its unanswered requests add up to [`WINDOW_US`]. Its next requests then
+//! queue behind those that other connections have sent meanwhile.
+//!
+//! Only requests that need a trial count. The estimate is the recent mean for the same *kind* of request: the command,
+//! its script, and the magnitudes of its length and its keys. So thousands of cheap scripts fit into the window, also on
+//! a new connection, and cheap `LREM`s on short lists say nothing about one on a long list.
+
+use std::hash::BuildHasher;
+use std::time::Duration;
+
+use rustc_hash::{FxBuildHasher, FxHashMap};
+
+use super::request::Submitted;
+use crate::budget::Budget;
+use crate::redis::database::split_prefix;
+use crate::redis::op::Op;
+use crate::redis::transaction::commands;
+use crate::redis::{Class, Keyspace, Spec};
+
+/// The work that one connection may have waiting. It fills two trials, so one is ready while the other commits.
+pub(crate) const WINDOW_US: Budget = Budget { usual: 100_000, least: 1_000 };
+/// The estimate for a new kind. It lets 32 requests into the window.
+const UNKNOWN: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 32);
+/// A flush is quick, but needs an entry and a commit of its own.
+const FLUSH: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 2);
+/// A measurement has one part in so many of the mean, so that a preempted trial hardly narrows the window.
+const DAMPING: u32 = 16;
+/// Beyond so many means, all are forgotten.
+const MAX_MEANS: usize = 8_192;
+
+#[derive(Debug, Default)]
+pub(crate) struct Costs {
+    means: FxHashMap<u64, Duration>,
+}
+
+impl Costs {
+    /// Sets the kind of a request that needs a trial, and returns its estimate.
+    pub(crate) fn estimate(&self, request: &mut Submitted, args: &[&[u8]], keyspace: &Keyspace) -> Duration {
+        if request.class == Class::Flush {
+            return FLUSH;
+        }
+        let kind = *request.cost_kind.insert(kind(request.spec, args, keyspace));
+        *self.means.get(&kind).or_else(|| self.means.get(&new_kinds(request))).unwrap_or(&UNKNOWN)
+    }
+
+    #[inline]
+    pub(crate) fn note(&mut self, request: &Submitted, took: Option<Duration>) {
+        let (Some(kind), Some(took)) = (request.cost_kind, took) else { return };
+        if self.means.len() >= MAX_MEANS {
+            self.means.clear();
+        }
+        let update = |mean: &mut Duration| *mean = (*mean * (DAMPING - 1) + took) / DAMPING;
+        if self.means.get_mut(&kind).map(update).is_none() {
+            self.means.insert(kind, took);
+            update(self.means.entry(new_kinds(request)).or_insert(UNKNOWN));
+        }
+    }
+}
+
+/// Stands for all new kinds of a command on one connection. Some clients never repeat a script, because they write its
+/// arguments into the text.
+fn new_kinds(request: &Submitted) -> u64 {
+    FxBuildHasher.hash_one((request.connection, request.spec.number))
+}
+
+fn kind(spec: &Spec, prefixed: &[&[u8]], keyspace: &Keyspace) -> u64 {
+    let magnitude = |bytes: usize| (bytes >> 13).checked_ilog(4);
+    let (inner, args) = spec.inner(split_prefix(prefixed).1);
+    let detail = match spec.op {
+        Op::Exec => commands(args)
+            .filter(|(spec, args)| spec.class(args).needs_trial())
+            .fold(0, |sum, (spec, args)| kind(spec, &args, keyspace).wrapping_add(sum)),
+        _ => FxBuildHasher.hash_one(args.get(1).filter(|_| inner.is_script(args))),
+    };
+    let sizes = [args.iter().map(|arg| arg.len() + 1).sum(), keyspace.largest_key_bytes(spec, prefixed)];
+    FxBuildHasher.hash_one((inner.number, detail, sizes.map(magnitude)))
+}

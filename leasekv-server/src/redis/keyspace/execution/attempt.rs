@@ -1,0 +1,172 @@
+//! Runs a request without a log entry, or gives it up if it turns out to need one.
+//!
+//! Keys expire only when an entry is applied. So a read that meets a key whose TTL has ended since the last entry must
+//! wait for the next one. Only running a script shows which keys it meets, so each of its calls is checked.
+//!
+//! An *attempt* that is given up leaves no trace. It has changed no key, and its calls count in the statistics only once
+//! it is kept. Giving up stops the script like a limit, so `pcall` cannot catch it.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::scripts::{Reader, run_lua};
+use crate::redis::database::{self, split_prefix, with_prefix};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::op::Op;
+use crate::redis::reply::Reply;
+use crate::redis::request_limits::Guard;
+use crate::redis::rights::Requester;
+use crate::redis::script::Runner;
+use crate::redis::table::{Kind, Spec};
+
+/// Why a request needs a log entry.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum GiveUp {
+    /// It has met a key or a field that has expired since the last entry.
+    Expiry,
+    /// It fails, or has an effect that cannot be held back, such as a line in the server's log.
+    Unsuitable,
+}
+
+/// Checks a script's calls, and runs them.
+struct Attempt<'a> {
+    /// Sets the limits and the rights.
+    runner: &'a mut dyn Runner,
+    keyspace: &'a Keyspace,
+    database: usize,
+    now_ms: u64,
+    /// `None` only while a command has it.
+    guard: Option<Guard>,
+    /// Each command that was called, how often, and for how long in all.
+    calls: SmallVec<(&'static Spec, u32, Duration), 4>,
+    give_up: Cell<Option<GiveUp>>,
+}
+
+impl Attempt<'_> {
+    fn run(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply<'_>) -> Result<(), GiveUp> {
+        let (start, prefixed) = (reply.position(), with_prefix(self.database, args));
+        match spec.kind {
+            Kind::Read if self.keyspace.read_needs_entry(spec, &prefixed, self.now_ms) => return Err(GiveUp::Expiry),
+            Kind::Read => self.keyspace.run_read(None, spec, &prefixed, self.now_ms, reply),
+            _ if spec.op == Op::Select => {
+                self.database = database::parse_number(args[1]).map_err(|_| GiveUp::Unsuitable)?;
+                reply.ok();
+            }
+            _ => return Err(GiveUp::Unsuitable),
+        }
+        if reply.since(start).starts_with(b"-") { Err(GiveUp::Unsuitable) } else { Ok(()) }
+    }
+}
+
+impl Runner for Attempt<'_> {
+    fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+        let local = &self.keyspace.local;
+        local.calls.note(self.database, args);
+        let started = local.statistics.now();
+        (reply.is_for_script, reply.guard) = (true, self.guard.take());
+        let give_up = self.run(spec, args, reply).err();
+        self.give_up.update(|earlier| earlier.or(give_up));
+        self.guard = reply.guard.take();
+        let took = local.statistics.now() - started;
+        match self.calls.iter_mut().find(|(earlier, ..)| earlier.number == spec.number) {
+            Some((_, count, total)) => (*count, *total) = (count.saturating_add(1), *total + took),
+            None => self.calls.push((spec, 1, took)),
+        }
+    }
+
+    fn allowance(&mut self, script_bytes: usize) -> Option<usize> {
+        self.runner.allowance(script_bytes).filter(|_| !self.has_given_up())
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.give_up.get().is_some()
+    }
+
+    fn may_log(&self) -> bool {
+        self.give_up.set(Some(GiveUp::Unsuitable));
+        false
+    }
+
+    fn authorize(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
+        // A denial goes into the audit log.
+        if self.would_authorize(spec, args) || self.may_log() { Ok(()) } else { Err(Error::SYNTAX) }
+    }
+
+    fn would_authorize(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        self.runner.would_authorize(spec, args)
+    }
+
+    fn log_version(&self) -> u32 {
+        self.runner.log_version()
+    }
+
+    fn stopwatch(&self) -> Duration {
+        self.runner.stopwatch()
+    }
+}
+
+impl Keyspace {
+    /// Like [`read_as`](Self::read_as), for a read that may wait for an entry. The caller must have ruled out that it
+    /// [surely](Self::read_needs_entry) needs one. If it is given up, nothing is added to `reply`.
+    pub(crate) fn attempt(
+        &self,
+        requester: Option<&Requester>,
+        spec: &Spec,
+        args: &[&[u8]],
+        now_ms: u64,
+        reply: &mut Reply,
+    ) -> Result<(), GiveUp> {
+        if !(spec.is_script(args) && now_ms > self.time_ms() && self.has_expired_by(now_ms)) {
+            self.read_as(requester, spec, args, now_ms, reply);
+            return Ok(());
+        }
+        let statistics = &self.local.statistics;
+        let (start, lookups) = (reply.position(), [&statistics.hits, &statistics.misses].map(|it| (it, it.get())));
+        self.attempt_script(requester, spec, args, now_ms, reply).inspect_err(|_| {
+            reply.truncate(start);
+            lookups.iter().for_each(|(counter, before)| counter.set(*before));
+        })
+    }
+
+    fn attempt_script(
+        &self,
+        requester: Option<&Requester>,
+        spec: &Spec,
+        args: &[&[u8]],
+        now_ms: u64,
+        reply: &mut Reply,
+    ) -> Result<(), GiveUp> {
+        let (database, args) = split_prefix(args);
+        let is_valid = spec.check_arity(args).and_then(|()| spec.check_version(args, self.clock().log_version()));
+        let program = is_valid.and_then(|()| self.program_named(spec, args[1])).map_err(|_| GiveUp::Unsuitable)?;
+        let (rules, start) = (self.script_rules(now_ms, true), reply.position());
+        let (mut calls, mut give_up) = (SmallVec::new(), None);
+        let result = run_lua(&mut Reader { keyspace: self, requester, now_ms }, database, reply, |runner, reply| {
+            let (guard, none) = (Some(Guard::new(&self.local.limits)), Cell::new(None));
+            let mut attempt =
+                Attempt { runner, keyspace: self, database, now_ms, guard, calls: SmallVec::new(), give_up: none };
+            let result = program.run(args, rules, &mut attempt, reply);
+            (calls, give_up) = (attempt.calls, attempt.give_up.get());
+            result
+        });
+        let guard = reply.guard.take().expect("a script has a guard");
+        match (give_up, result) {
+            (Some(reason), _) => return Err(reason),
+            // It would only reach the limit again.
+            (None, Err(error)) if guard.reached().is_some() => {
+                self.note_limit(&guard);
+                reply.truncate(start);
+                reply.error(&error);
+            }
+            (None, Err(_)) => return Err(GiveUp::Unsuitable),
+            (None, Ok(())) => {}
+        }
+        for (spec, count, total) in calls {
+            self.local.statistics.note_script_calls(spec, count, total);
+        }
+        Ok(())
+    }
+}
