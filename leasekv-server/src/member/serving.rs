@@ -420,6 +420,7 @@ impl Member {
     /// [given up](Self::note_given_up). The driver must later report the [disconnect](Self::note_client_disconnected).
     pub(crate) fn note_half_closed(&mut self, connection: ConnectionId) {
         if self.clients.note_half_closed(connection) {
+            self.forwarding.origin.note_closing(connection, &self.clients);
             self.forwarding.has_closings |= self.clients.has_waiting(connection);
         }
     }
@@ -456,6 +457,7 @@ impl Member {
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
         self.forwarding.has_closings |= self.clients.has_waiting(connection);
+        self.forwarding.origin.note_closing(connection, &self.clients);
         self.forwarding.given_up.note_ended(connection, self.core.now());
         self.clients.remove(connection);
         self.clients.tracking.set_mode(connection, None, self.core.keyspace_mut());

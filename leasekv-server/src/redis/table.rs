@@ -37,6 +37,27 @@ pub(super) enum Handler {
     Special,
 }
 
+/// When a write is known to do nothing, so that it needs no log entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum NoOp {
+    Never,
+    /// If all of its keys are missing.
+    IfMissing,
+    /// If its first key is missing.
+    IfSourceMissing,
+    /// If any of its keys exists.
+    IfExists,
+    /// The function picks one of the above for a request, whose arity is already checked.
+    ByOptions(fn(&[&[u8]]) -> NoOp),
+}
+
+impl NoOp {
+    /// For a command that creates no key if `option` follows that key.
+    pub(super) fn if_missing_with(option: &str, args: &[&[u8]]) -> NoOp {
+        if args[2].eq_ignore_ascii_case(option.as_bytes()) { NoOp::IfMissing } else { NoOp::Never }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
@@ -48,6 +69,7 @@ pub struct Spec {
     pub number: u16,
     /// Whether the command is [expensive](super::class), whatever its arguments.
     pub(super) is_always_expensive: bool,
+    pub(super) no_op: NoOp,
     /// What the texts below say. Code decides by this, and only shows the texts.
     pub(crate) properties: Properties,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
@@ -266,6 +288,11 @@ impl Spec {
     pub(super) fn returns_only_numbers(&self) -> bool {
         matches!(self.properties.group, Group::Bitmap | Group::HyperLogLog)
             || matches!(self.op, Op::Copy | Op::Digest | Op::Increx | Op::Move | Op::Msetex)
+    }
+
+    /// Whether some requests of this write need no log entry, because they change nothing.
+    pub(crate) fn may_change_nothing(&self) -> bool {
+        matches!(self.op, Op::Eval | Op::Evalsha) || !matches!(self.no_op, NoOp::Never)
     }
 
     /// Whether this is a blocking command, such as BLPOP.

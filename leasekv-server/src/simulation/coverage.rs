@@ -90,6 +90,9 @@ pub(crate) enum Case {
     FormatUpgrade,
     /// A member has freed its keys for a snapshot.
     FreedKeys,
+    /// A client has competed for a lock, a limiter's budget or a job.
+    ContenderWon,
+    ContenderLost,
     /// A TTL was checked after a new leader had taken the time from times of day.
     TtlAfterDowntime,
 }

@@ -57,6 +57,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         checks_follower_reads: true,
         is_varied: true,
         has_quorum_reads: seed % 7 > 1,
+        guesses_always: seed.is_multiple_of(3),
         ..Plan::default()
     };
     let short = Plan { is_short: true, has_connection_faults: true, ..base };

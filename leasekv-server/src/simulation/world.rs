@@ -71,6 +71,8 @@ pub(crate) struct Plan {
     pub(crate) has_long_freezes: bool,
     /// The condition in a run of [`health`](super::health).
     pub(crate) condition: Option<Condition>,
+    /// Whether members guess that a write changes nothing wherever they may.
+    pub(crate) guesses_always: bool,
     /// The choices for the work between two readings of a server's stopwatch, in microseconds.
     pub(crate) ticks_us: &'static [u64],
     /// Whether logs are never compacted, so that no member needs a snapshot.
@@ -103,6 +105,7 @@ impl Default for Plan {
             has_deadlines: false,
             has_long_freezes: false,
             condition: None,
+            guesses_always: false,
             ticks_us: &[10, 30],
             keeps_log: false,
             is_verbose: false,
@@ -123,6 +126,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, plan: &Plan) -> World {
         forwarding::MISTAKE.set(plan.forwarding_mistake);
+        forwarding::GUESSES_ALWAYS.set(plan.guesses_always);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let has_large = rng.random_bool(0.04) && !plan.has_scripts && !plan.has_deadlines && !plan.is_short;
         let mut cluster = Cluster::new(plan, has_large, rng);

@@ -249,6 +249,11 @@ impl Clients {
         self.table.get(connection).awaiting_position > 0
     }
 
+    /// Whether the connection has forwarded writes, and all of them wait outside the log.
+    pub(crate) fn has_guesses(&self, connection: ConnectionId) -> bool {
+        matches!(self.table.get(connection), Client { writes: 1.., awaiting_position: 0, .. })
+    }
+
     /// Records that the log has been applied up to the position of a forwarded request.
     pub(crate) fn note_log_position_reached(&mut self, connection: ConnectionId) {
         if let Some(client) = self.table.standalone_mut(connection) {

@@ -41,6 +41,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
+//! | `guesses` | picks the writes that will probably change nothing, which then need no log entry |
 //! | `unsettled` | keeps a connection's requests in order across the origin's queues |
 //! | `origin` | the requests of this member's clients |
 //! | `read_index` | the ReadIndex requests that wait until the leader has confirmed its leadership |
@@ -54,6 +55,7 @@
 mod availability;
 mod copies;
 mod freezes;
+mod guesses;
 mod inbox;
 mod mistakes;
 mod origin;
@@ -83,6 +85,8 @@ pub use super::clients::{Claim, NOBODY};
 pub use super::message::{Message, Parcel};
 pub use availability::Availability;
 pub(crate) use freezes::LONG_FREEZE;
+#[cfg(test)]
+pub(crate) use guesses::GUESSES_ALWAYS;
 pub(super) use inbox::Inbox;
 #[cfg(test)]
 pub(crate) use mistakes::MISTAKE;
@@ -375,6 +379,7 @@ impl Forwarding {
     /// The part of a turn before entries are applied. `has_skipped` says that a snapshot was just installed.
     pub(super) fn begin_turn(&mut self, has_skipped: bool, core: &mut Core, clients: &mut Clients) {
         core.consensus.note_committed(self.reported_commit);
+        self.origin.move_to_log(clients);
         if has_skipped {
             self.has_skipped = true;
             match makes(Mistake::ResendAfterSnapshot) {

@@ -6,7 +6,7 @@
 //! - `queue` has the requests that need a position in the log: writes, and reads that must run after a pending write.
 //!   They are sent to the leader in order, and the log contains them in the same order. So each mark of the current run
 //!   refers to the front of this queue, and [`Origin::intercept`] answers the request when it applies the mark.
-//! - `reads` has the other reads. Each waits for a *read index*, which is the leader's commit index in its response to
+//! - `reads` has the other reads, and the writes that are [guessed](super::guesses) to change nothing. Each waits for a *read index*, which is the leader's commit index in its response to
 //!   a ReadIndex request, and runs once that index is applied.
 //! - `expensive` has the expensive reads that are ready to run, and the later reads of their connections. They run between
 //!   entries, within a time budget.
@@ -31,6 +31,7 @@ use std::time::Duration;
 use ::log::error;
 use siphasher::sip::SipHasher13;
 
+use super::guesses::Guesses;
 use super::mistakes::{Mistake, makes};
 use super::unsettled::Unsettled;
 use crate::budget::Budget;
@@ -42,7 +43,7 @@ use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::waiting::KeyId;
-use crate::redis::keyspace::{PREFETCHED_REQUESTS, padding_bytes};
+use crate::redis::keyspace::{GiveUp, PREFETCHED_REQUESTS, padding_bytes};
 use crate::redis::marks::{DROPPED, Mark, Ticket};
 use crate::redis::op::Op;
 use crate::redis::packed::{packed_capacity, unpack_own};
@@ -81,6 +82,8 @@ struct Pending {
     request: Submitted,
     args: Vec<u8>,
     role: Role,
+    /// Whether this is a write that is expected to change its keys.
+    may_change: bool,
     /// The request's number among all requests of this process, in the order of their arrival.
     serial: u64,
     /// Whether the request was sent in the current run. Only assertions use this, to check the run's counts.
@@ -106,7 +109,7 @@ impl Pending {
     /// Whether a request outside the log may be deferred or given up.
     #[inline]
     fn is_attempt(&self) -> bool {
-        self.request.class.is_expensive()
+        self.request.class.is_expensive() || self.role == Role::Write
     }
 
     #[inline]
@@ -148,6 +151,7 @@ pub(crate) struct Origin {
     /// entry must be bounded.
     expensive: VecDeque<Pending>,
     unsettled: Unsettled,
+    guesses: Guesses,
     /// The keys from which a woken pop in `queue`, such as a `BLPOP`, will take an element. The value is the serial
     /// number of the last such pop.
     popping: BTreeMap<KeyId, u64>,
@@ -176,6 +180,8 @@ pub(crate) struct Origin {
     announced_left: u64,
     /// Whether the outcome of the first request in the queue is being applied.
     is_in_outcome: bool,
+    /// Whether that outcome has a write which is not known to do nothing.
+    has_outcome_changed: bool,
 }
 
 impl Origin {
@@ -190,6 +196,7 @@ impl Origin {
             unresolved_xreads: VecDeque::new(),
             expensive: VecDeque::new(),
             unsettled: Unsettled::default(),
+            guesses: Guesses::default(),
             popping: BTreeMap::new(),
             dropped: BTreeMap::new(),
             bytes: 0,
@@ -202,6 +209,7 @@ impl Origin {
             random,
             announced_left: 0,
             is_in_outcome: false,
+            has_outcome_changed: false,
         }
     }
 
@@ -237,9 +245,13 @@ impl Origin {
     /// Adds a client's request to `queue` or `reads`.
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if request.needs_leader() { Role::Write } else { Role::Read };
-        let needs_log_position =
-            role == Role::Write || request.follows_consumer_creation() || self.awaits_pop(&request, args, keyspace);
         let connection = request.connection;
+        let may_change = role == Role::Write && !self.guesses.expects_no_change(request.spec, args, keyspace);
+        let needs_log_position = may_change
+            || role == Role::Write && !self.may_guess(&request, args, clients)
+            || request.follows_consumer_creation()
+            || self.awaits_pop(&request, args, keyspace)
+            || request.spec.may_block() && self.unsettled.has(connection) && may_wait(request.spec, args);
         if needs_log_position {
             if self.unsettled.has(connection) && !clients.awaits_position(connection) {
                 self.unsettled.begin_move(connection, self.next_serial);
@@ -257,12 +269,34 @@ impl Origin {
         {
             self.unresolved_xreads.push_back((self.next_serial, None));
         }
-        let pending = self.new_pending(request, packed, role);
+        let pending = self.new_pending(request, packed, role, may_change);
         if runs_at_log_position {
             return self.queue.push_back(pending);
         }
         pending.is_attempt().then(|| self.unsettled.add(connection, pending.serial, false));
         self.reads.push_back(pending);
+    }
+
+    /// Whether a write that is expected to change nothing may wait outside the log.
+    fn may_guess(&mut self, request: &Submitted, args: &[&[u8]], clients: &Clients) -> bool {
+        if !request.has_client() || clients.is_half_closed(request.connection) {
+            return false;
+        }
+        let Some(oldest) = self.queue.front() else { return true };
+        // The keys are noted only now, so that writes cost nothing more while there are no guesses.
+        let noted_below = std::mem::replace(&mut self.guesses.noted_below, self.next_serial);
+        let unnoted = self.queue.range(self.queue.partition_point(|write| write.serial < noted_below)..);
+        for write in unnoted.filter(|write| write.may_change) {
+            self.guesses.note_pending(write.serial, write.request.spec, &write.args());
+        }
+        !self.guesses.has_pending_change(oldest.serial, request.spec, args)
+    }
+
+    /// Lets the guesses of a connection that is closing move to the log. There the usual rules decide whether they run.
+    pub(crate) fn note_closing(&mut self, connection: ConnectionId, clients: &Clients) {
+        if clients.has_guesses(connection) {
+            self.unsettled.begin_move(connection, self.next_serial);
+        }
     }
 
     /// Moves the requests that [must move](Unsettled) from `expensive` and `reads` to `queue`.
@@ -283,20 +317,30 @@ impl Origin {
     }
 
     /// Adds a request that was [finished](Self::finish) without a reply to `queue`, as if it had just arrived.
-    fn add_again(&mut self, Pending { request, args, role, .. }: Pending, clients: &mut Clients) {
+    fn add_again(&mut self, Pending { request, args, role, may_change, .. }: Pending, clients: &mut Clients) {
         clients.add_forwarded(request.connection, role == Role::Write, true);
-        let pending = self.new_pending(request, args, role);
+        let pending = self.new_pending(request, args, role, may_change);
         self.queue.push_back(pending);
     }
 
-    fn new_pending(&mut self, request: Submitted, args: Vec<u8>, role: Role) -> Pending {
+    fn new_pending(&mut self, request: Submitted, args: Vec<u8>, role: Role, may_change: bool) -> Pending {
         self.bytes += args.len();
         self.next_serial += 1;
         if request.interest.needs_calls() {
             self.observed_below = self.next_serial;
         }
         let serial = self.next_serial - 1;
-        Pending { request, args, role, serial, was_sent: false, read_index: None, took: None, scripts: None }
+        Pending {
+            request,
+            args,
+            role,
+            may_change,
+            serial,
+            was_sent: false,
+            read_index: None,
+            took: None,
+            scripts: None,
+        }
     }
 
     /// Begins a new run if there is none, or if the current run is over. All queued requests are then sent again.
@@ -620,7 +664,7 @@ impl Origin {
                 keyspace.prefetch_requests(next.map(|next| (next.request.spec, next.args())));
             }
             count += 1;
-            if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
+            if read.role == Role::Read && keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
                 if clients.awaits_position(read.request.connection) {
                     return;
                 }
@@ -668,23 +712,38 @@ impl Origin {
         self.expensive.push_back(read);
     }
 
-    /// Runs a read and buffers its reply, unless it moves to `queue`. The read is dropped if its client has
-    /// disconnected, and is paused if the client must first take earlier replies.
-    fn read(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
-        let (is_connected, request) = (self.finish(&read, clients), &read.request);
-        let mut must_move = self.unsettled.must_move(request.connection, read.serial);
-        if is_connected && !must_move {
-            let (args, now_ms) = (read.args(), read.read_index.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms()));
-            if clients.must_pause(request, &args) {
-                return clients.paused.push(request.clone(), &args);
+    /// Runs a read or a guess and buffers its reply, unless it moves to `queue`. It is dropped if its client has
+    /// disconnected.
+    fn read(&mut self, mut read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
+        let (is_connected, connection) = (self.finish(&read, clients), read.request.connection);
+        if !self.unsettled.must_move(connection, read.serial) {
+            match is_connected.then(|| self.attempt(&read, keyspace, clients)) {
+                None | Some(Ok(())) => return self.recycle(read),
+                Some(Err(reason)) => read.may_change = reason == GiveUp::Change,
             }
-            must_move = clients.attempt(request, &args, keyspace, now_ms).is_err();
+            self.unsettled.begin_move(connection, read.serial);
         }
-        if !must_move {
-            return self.recycle(read);
-        }
-        self.unsettled.begin_move(request.connection, read.serial);
         self.add_again(read, clients);
+    }
+
+    /// A read is paused if its client must first take earlier replies. A guess goes to the log then.
+    fn attempt(&mut self, read: &Pending, keyspace: &Keyspace, clients: &mut Clients) -> Result<(), GiveUp> {
+        let (request, args) = (&read.request, read.args());
+        if read.role == Role::Write {
+            let lacks_room = clients.paused.is_due(request, &args, clients.replies.bytes());
+            if lacks_room || self.guesses.is_paused(request.spec, &args) {
+                return Err(GiveUp::Unsuitable);
+            }
+        } else if clients.must_pause(request, &args) {
+            clients.paused.push(request.clone(), &args);
+            return Ok(());
+        }
+        let now_ms = read.read_index.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
+        let result = clients.attempt(request, &args, keyspace, now_ms);
+        if result == Err(GiveUp::Unsuitable) {
+            self.guesses.note_unsuitable(request.spec, &args);
+        }
+        result
     }
 
     /// Removes a request from the byte count and from its connection's count of pending requests. Returns whether its
@@ -718,14 +777,21 @@ impl Origin {
             }
             Some(Mark::Outcome(ticket)) if self.accept_ticket(ticket, 1, clients) => {
                 self.run_earlier_reads(keyspace, clients);
-                (self.announced_left, self.is_in_outcome) = (0, true);
+                (self.announced_left, self.is_in_outcome, self.has_outcome_changed) = (0, true, false);
                 if let Some(first) = self.queue.front().filter(|first| first.request.interest.is_observed()) {
                     clients.tracking.begin_request(&first.request, keyspace);
                 }
             }
             Some(Mark::Reply(ticket, bytes)) if self.accept_ticket(ticket, 1, clients) => {
-                self.is_in_outcome = false;
+                let has_changed = std::mem::take(&mut self.is_in_outcome) && self.has_outcome_changed;
                 let mut write = self.take_first(keyspace, clients);
+                if write.request.spec.may_change_nothing() {
+                    self.guesses.note_outcome(
+                        write.request.spec,
+                        &write.args(),
+                        !has_changed && !bytes.starts_with(b"-"),
+                    );
+                }
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
                     let Submitted { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
@@ -747,6 +813,9 @@ impl Origin {
             }
             Some(_) => {}
             None if self.announced_left == 0 => {
+                if self.is_in_outcome && !self.has_outcome_changed {
+                    self.has_outcome_changed = spec.op != Op::KeepScript && !keyspace.is_no_op(spec, args);
+                }
                 // No mark has announced this write, so the caller runs it. If it is a flush in the outcome of
                 // a script from this member's client, record that in the audit log.
                 if self.is_in_outcome

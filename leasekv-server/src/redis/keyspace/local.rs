@@ -40,6 +40,8 @@ pub(super) struct Local {
     pub(super) has_reached_time_limit: AtomicBool,
     pub(super) refuses_flushes: bool,
     pub(super) ticks: Ticks,
+    /// An empty keyspace, on which writes that do nothing get their replies.
+    pub(super) scratch: Mutex<Option<Box<super::Keyspace>>>,
     /// `None` unless a member has seeded it.
     pub(super) rng: Option<Rng>,
 }
@@ -62,6 +64,7 @@ impl Local {
             has_reached_time_limit: _,
             refuses_flushes,
             ticks,
+            scratch: _,
             rng,
         } = self;
         swap(limits, &mut before.limits);

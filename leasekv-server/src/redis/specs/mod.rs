@@ -14,7 +14,7 @@ use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::{MomentaryHandler, ReadHandler, WriteHandler};
 use super::op::Op::{self, *};
 use super::table::Kind::{Connection, Read, Write};
-use super::table::{Handler, Kind, Spec};
+use super::table::{Handler, Kind, NoOp, Spec};
 
 /// The [number](Spec::number) of a command that is not in the table.
 pub(super) const UNCOUNTED: u16 = u16::MAX;
@@ -57,6 +57,7 @@ const EXEC: Spec = Spec {
     handler: Handler::Special,
     number: UNCOUNTED,
     is_always_expensive: false,
+    no_op: NoOp::Never,
     properties: Properties::NONE,
     version: 2,
     arity: 1,
@@ -79,6 +80,7 @@ const WATCH: Spec = Spec {
     handler: Handler::Special,
     number: UNCOUNTED,
     is_always_expensive: false,
+    no_op: NoOp::Never,
     properties: Properties::NONE,
     version: 2,
     arity: -2,

@@ -19,6 +19,7 @@ use crate::simulation::service::Cause;
 /// In the requests, `@` stands for the twin's own prefix.
 const DATA: &[&str] = &[
     "SET @s a",
+    "SET @s d NX",
     "APPEND @s b",
     "GET @s",
     "DEL @s",
@@ -31,6 +32,7 @@ const DATA: &[&str] = &[
     "SETRANGE @s 3000 c",
     "KEYS @s",
     "EVAL return(redis.call('INCR',KEYS[1])) 1 @n",
+    "EVAL return(redis.pcall('RPOP',KEYS[1])) 1 @l",
     "EVAL_RO return(redis.call('GET',KEYS[1])) 1 @s",
     "PUBLISH @c news",
     "PUBLISH @c news",

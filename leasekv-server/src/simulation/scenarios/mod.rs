@@ -14,6 +14,7 @@ mod intervals;
 mod latency;
 mod lost_transfers;
 mod metrics;
+mod no_ops;
 mod read_index;
 mod readiness;
 mod reads;

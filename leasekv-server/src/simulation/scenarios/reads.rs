@@ -12,11 +12,11 @@ use crate::simulation::world::{Plan, World};
 use crate::simulation::{SECOND, pick};
 
 /// A write takes longer than any lease lasts.
-const SLOW_SYNC: Duration = Duration::from_millis(400);
-const NO_DISK: Duration = Duration::from_millis(10);
+pub(super) const SLOW_SYNC: Duration = Duration::from_millis(400);
+pub(super) const NO_DISK: Duration = Duration::from_millis(10);
 
 /// Returns the leader, and a client at each of its ports and at a follower's standalone port.
-fn clients(world: &mut World) -> (usize, [ConnectionId; 3]) {
+pub(super) fn clients(world: &mut World) -> (usize, [ConnectionId; 3]) {
     let leader = world.cluster.leader();
     (leader, [world.connect(leader), world.connect_standalone(leader), world.connect_standalone((leader + 1) % 3)])
 }
@@ -25,7 +25,7 @@ fn world_with_lease_reads() -> World {
     quiet_world(1, Plan { has_quorum_reads: false, ..Plan::default() })
 }
 
-fn entries(world: &World, leader: usize) -> u64 {
+pub(super) fn entries(world: &World, leader: usize) -> u64 {
     world.cluster.member(leader).consensus().log().last_index().0
 }
 
@@ -59,6 +59,26 @@ fn a_read_waits_for_no_disk_while_other_clients_write() {
         assert_eq!(world.cluster.member(leader).consensus().lease_left(), None);
         let took = time_of(&mut world, readers[turn % 3], &["GET a", "GET n"], 2);
         assert!(took < NO_DISK, "read {turn}: {took:?}");
+    }
+}
+
+#[test]
+fn a_read_waits_for_a_disk_only_if_it_meets_an_expired_key_itself() {
+    let script = "return(redis.call('GET',ARGV[1]))";
+    for number in 0..3 {
+        let mut world = quiet_world(1, Plan::default());
+        let ([client, other], leader) = ([(); 2].map(|()| clients(&mut world).1[number]), world.cluster.leader());
+        time_of(&mut world, client, &["SET lasting v", "SET brief v PX 20"], 2);
+        (0..3).for_each(|index| world.cluster.set_sync(index, SLOW_SYNC));
+        world.run_for(Duration::from_millis(25));
+        assert_eq!(world.cluster.member(leader).keyspace().len(), 2);
+        world.send(other, &format!("EVAL_RO {script} 0 brief"));
+        world.send(other, "GET lasting");
+        world.run_for(NO_DISK);
+        let took = time_of(&mut world, client, &[&format!("EVAL_RO {script} 0 lasting"), "GET lasting"], 2);
+        assert!(took < NO_DISK && world.replies(other).is_empty(), "client {number}: {took:?}");
+        world.await_replies(6);
+        assert_eq!(world.replies(other), ["$-1\r\n", "$1\r\nv\r\n"]);
     }
 }
 

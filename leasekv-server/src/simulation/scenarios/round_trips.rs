@@ -138,6 +138,36 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
 }
 
 #[test]
+fn reads_behind_an_expensive_read_share_its_round_trip() {
+    let (mut world, clients) = distant_world(true, |_, _| {});
+    let script = "eval_ro return(1) 0";
+    for client in clients {
+        for (lines, count) in
+            [(&[script, "get a"][..], 40), (&[script], 640), (&["keys *", "multi", "get a", "exec"], 40)]
+        {
+            let requests = Vec::from_iter(lines.iter().cycle().take(count * lines.len()).map(|line| words(line)));
+            let took = round_trips(&mut world, client, &requests);
+            // The scripts themselves take time.
+            assert!(took < 1.5 + count as f64 / 400.0, "{lines:?}: {took}");
+        }
+    }
+}
+
+#[test]
+fn a_long_pipeline_of_cheap_scripts_takes_one_commit_on_a_new_connection() {
+    let (mut world, [first, _]) = distant_world(true, |_, _| {});
+    let (leader, script) = (world.cluster.leader(), words("eval return(redis.call('incr','n')) 0"));
+    for client in [world.connect(leader), first] {
+        round_trips(&mut world, client, &vec![script.clone(); 100]);
+    }
+    for client in [world.connect(leader), world.connect_standalone(leader)] {
+        round_trips(&mut world, client, &[words("ping")]);
+        let took = round_trips(&mut world, client, &vec![script.clone(); 100]);
+        assert!(took < 1.9, "{took}");
+    }
+}
+
+#[test]
 fn a_hundred_short_ranges_of_a_large_collection_take_one_round_trip_at_a_follower() {
     let (mut world, [_, client]) = distant_world(false, fill);
     round_trips(&mut world, client, &[words("set warm 1")]);

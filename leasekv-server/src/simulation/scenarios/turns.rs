@@ -1,4 +1,4 @@
-//! Scenarios in which the clients of one member queue scripts that run until the time limit.
+//! Scenarios in which the clients of one member queue slow scripts, most of which run until the time limit.
 
 use std::time::Duration;
 
@@ -64,6 +64,39 @@ fn a_request_waits_for_one_script_of_the_clients_at_other_members_or_ports() {
         for (crowd, before) in crowds.iter().zip(before) {
             assert!((before + 1..SCRIPTS).contains(&answered(&world, crowd)), "crowds at {crowded:?}");
         }
+    }
+}
+
+#[test]
+fn a_pipeline_of_slow_requests_lets_other_connections_take_turns_and_runs_to_its_end() {
+    const COUNT: usize = 300;
+    let slow = |name: &str, call: &str| request(&[name, &format!("for i = 1, 5000 do end return {call}"), "0"]);
+    let write = slow("EVAL", "redis.call('INCR', 'n')");
+    for (place, leaves, request) in [
+        (0, false, &write),
+        (1, false, &write),
+        (1, true, &write),
+        (3, true, &write),
+        (3, false, &slow("EVAL_RO", "1")),
+    ] {
+        let (mut world, members) = world(1);
+        let [hog, other] = [(); 2].map(|()| match members.get(place) {
+            Some(member) => world.connect_standalone(*member),
+            None => world.connect(members[0]),
+        });
+        world.send_all(hog, &vec![request.clone(); COUNT]);
+        world.run_for(SECOND / 100);
+        if leaves {
+            world.cluster.close(hog);
+        }
+        // The first 32 requests are sent before their cost is known.
+        let waits = [(); 6].map(|()| wait(&mut world, other, "SET key 1"));
+        assert!(waits[0] < 4 * SECOND && waits[1..].iter().all(|it| *it < SECOND / 2), "{place}: {waits:?}");
+        assert!(world.replies(hog).len() < COUNT / 2);
+        world.run_for(40 * SECOND);
+        wait(&mut world, other, "INCRBY n 0");
+        let count = if request == &write { COUNT } else { 0 };
+        assert_eq!(world.replies(other).last(), Some(&format!(":{count}\r\n")), "{place}, {leaves}");
     }
 }
 

@@ -51,6 +51,19 @@ fn a_read_on_each_way_is_tracked_and_disturbs_no_watch() {
 }
 
 #[test]
+fn a_script_that_only_reads_is_tracked_also_once_it_needs_no_entry() {
+    on_each_route(2, &[], |cluster, writer| {
+        let mut cache = cluster.caller(Route { protocol: 3, ..writer.route });
+        cache.expect(PLAIN, "CLIENT TRACKING ON", "+OK");
+        for _ in 0..3 {
+            cache.expect("EVAL", "LPOP none; GETBIT k 0", ":0");
+            writer.expect(PLAIN, "SET k 1", "+OK");
+            assert_eq!(cache.messages(), [INVALIDATION], "{:?}", cache.route);
+        }
+    });
+}
+
+#[test]
 fn a_write_on_each_way_ends_the_waits_for_its_keys() {
     on_each_route(2, &[], |cluster, writer| {
         for route in cluster.routes() {

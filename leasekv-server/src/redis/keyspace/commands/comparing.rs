@@ -17,7 +17,7 @@ pub(super) fn digest(value: &[u8]) -> [u8; DIGEST_BYTES] {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Comparison {
     pub(crate) is_of_digests: bool,
-    is_negated: bool,
+    pub(super) is_negated: bool,
 }
 
 impl Comparison {

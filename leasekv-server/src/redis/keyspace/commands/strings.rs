@@ -10,6 +10,7 @@ use crate::redis::keyspace::storage::item::{Item, Value};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
+use crate::redis::table::NoOp;
 use crate::redis::{LogVersion, decimal};
 use crate::trie::Position;
 
@@ -137,6 +138,24 @@ fn options<'a>(words: &[&'a [u8]], version: LogVersion) -> Result<Options<'a>, E
 pub(crate) fn has_option_of_8(args: &[&[u8]]) -> bool {
     let is_valid = |version| options(args.get(3..).unwrap_or_default(), version).is_ok();
     !is_valid(LogVersion::OLDEST_SERVED) && is_valid(LogVersion::REDIS_8)
+}
+
+pub(in crate::redis) fn no_op_of_set(args: &[&[u8]]) -> NoOp {
+    no_op_of(&args[3..])
+}
+
+pub(in crate::redis) fn no_op_of_msetex(args: &[&[u8]]) -> NoOp {
+    let pairs = integer(args[1]).and_then(|count| usize::try_from(count).ok()?.checked_mul(2));
+    pairs.and_then(|words| args[2..].get(words..)).map_or(NoOp::Never, no_op_of)
+}
+
+fn no_op_of(words: &[&[u8]]) -> NoOp {
+    match options(words, LogVersion::LATEST) {
+        Ok(Options { must_exist: Some(false), .. }) => NoOp::IfExists,
+        Ok(Options { must_exist: Some(true), .. }) => NoOp::IfMissing,
+        Ok(Options { comparison: Some((comparison, _)), .. }) if !comparison.is_negated => NoOp::IfMissing,
+        _ => NoOp::Never,
+    }
 }
 
 pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {

@@ -1,7 +1,8 @@
 //! Runs a request without a log entry, or gives it up if it turns out to need one.
 //!
-//! Keys expire only when an entry is applied. So a read that meets a key whose TTL has ended since the last entry must
-//! wait for the next one. Only running a script shows which keys it meets, so each of its calls is checked.
+//! A write needs an entry unless it is [known to do nothing](super::no_ops). And keys expire only when an entry is
+//! applied, so any request needs one if it meets a key whose TTL has ended since the last entry. Only running a script
+//! shows what it does, so each of its calls is checked before it runs.
 //!
 //! An *attempt* that is given up leaves no trace. It has changed no key, and its calls count in the statistics only once
 //! it is kept. Giving up stops the script like a limit, so `pcall` cannot catch it.
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::scripts::{Reader, run_lua};
+use super::scripts::{Program, Reader, run_lua};
 use crate::redis::database::{self, split_prefix, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -22,12 +23,20 @@ use crate::redis::rights::Requester;
 use crate::redis::script::Runner;
 use crate::redis::table::{Kind, Spec};
 
+/// A script that may write is given up after this time, which is lost if it then writes.
+const MAX_TIME: Duration = Duration::from_millis(1);
+/// That time begins after so many checks of its limits. A script has one for each call, and for about 2,000 instructions.
+/// So a short script is not given up because its thread was preempted.
+const UNTIMED_CHECKS: usize = 32;
+
 /// Why a request needs a log entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum GiveUp {
+    /// It may change something.
+    Change,
     /// It has met a key or a field that has expired since the last entry.
     Expiry,
-    /// It fails, or has an effect that cannot be held back, such as a line in the server's log.
+    /// It fails, takes too long, or has an effect that cannot be held back, such as a line in the server's log.
     Unsuitable,
 }
 
@@ -43,14 +52,21 @@ struct Attempt<'a> {
     /// Each command that was called, how often, and for how long in all.
     calls: SmallVec<(&'static Spec, u32, Duration), 4>,
     give_up: Cell<Option<GiveUp>>,
+    /// `None` for a read-only script, which has only the usual limits.
+    checks: Option<usize>,
+    deadline: Option<Duration>,
 }
 
 impl Attempt<'_> {
     fn run(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply<'_>) -> Result<(), GiveUp> {
         let (start, prefixed) = (reply.position(), with_prefix(self.database, args));
+        let Attempt { keyspace, now_ms, .. } = *self;
         match spec.kind {
-            Kind::Read if self.keyspace.read_needs_entry(spec, &prefixed, self.now_ms) => return Err(GiveUp::Expiry),
-            Kind::Read => self.keyspace.run_read(None, spec, &prefixed, self.now_ms, reply),
+            Kind::Read if now_ms > keyspace.time_ms() && keyspace.read_needs_entry(spec, &prefixed, now_ms) => {
+                return Err(GiveUp::Expiry);
+            }
+            Kind::Read => keyspace.run_read(None, spec, &prefixed, now_ms, reply),
+            Kind::Write => keyspace.answer_no_op(spec, &prefixed, now_ms, reply)?,
             _ if spec.op == Op::Select => {
                 self.database = database::parse_number(args[1]).map_err(|_| GiveUp::Unsuitable)?;
                 reply.ok();
@@ -78,6 +94,13 @@ impl Runner for Attempt<'_> {
     }
 
     fn allowance(&mut self, script_bytes: usize) -> Option<usize> {
+        self.checks = self.checks.map(|count| count + 1);
+        if self.checks > Some(UNTIMED_CHECKS) {
+            let now = self.stopwatch();
+            if now > *self.deadline.get_or_insert(now + MAX_TIME) {
+                self.give_up.update(|earlier| earlier.or(Some(GiveUp::Unsuitable)));
+            }
+        }
         self.runner.allowance(script_bytes).filter(|_| !self.has_given_up())
     }
 
@@ -109,8 +132,8 @@ impl Runner for Attempt<'_> {
 }
 
 impl Keyspace {
-    /// Like [`read_as`](Self::read_as), for a read that may wait for an entry. The caller must have ruled out that it
-    /// [surely](Self::read_needs_entry) needs one. If it is given up, nothing is added to `reply`.
+    /// Runs a read or a write as [`read_as`](Self::read_as) runs a read. If it is given up, nothing is added to `reply`.
+    /// For a read, the caller must have ruled out that it [surely](Self::read_needs_entry) needs an entry.
     pub(crate) fn attempt(
         &self,
         requester: Option<&Requester>,
@@ -119,13 +142,18 @@ impl Keyspace {
         now_ms: u64,
         reply: &mut Reply,
     ) -> Result<(), GiveUp> {
-        if !(spec.is_script(args) && now_ms > self.time_ms() && self.has_expired_by(now_ms)) {
+        let may_meet_expiry = || spec.is_script(args) && now_ms > self.time_ms() && self.has_expired_by(now_ms);
+        if spec.kind == Kind::Read && !may_meet_expiry() {
             self.read_as(requester, spec, args, now_ms, reply);
             return Ok(());
         }
         let statistics = &self.local.statistics;
         let (start, lookups) = (reply.position(), [&statistics.hits, &statistics.misses].map(|it| (it, it.get())));
-        self.attempt_script(requester, spec, args, now_ms, reply).inspect_err(|_| {
+        let result = match spec.kind == Kind::Read || matches!(spec.op, Op::Eval | Op::Evalsha) {
+            true => self.attempt_script(requester, spec, args, now_ms, reply),
+            false => self.answer_no_op(spec, args, now_ms, reply),
+        };
+        result.inspect_err(|_| {
             reply.truncate(start);
             lookups.iter().for_each(|(counter, before)| counter.set(*before));
         })
@@ -142,12 +170,25 @@ impl Keyspace {
         let (database, args) = split_prefix(args);
         let is_valid = spec.check_arity(args).and_then(|()| spec.check_version(args, self.clock().log_version()));
         let program = is_valid.and_then(|()| self.program_named(spec, args[1])).map_err(|_| GiveUp::Unsuitable)?;
-        let (rules, start) = (self.script_rules(now_ms, true), reply.position());
+        let is_readonly = spec.kind == Kind::Read;
+        // The first `EVAL` of a script stores it.
+        if !is_readonly && !matches!(program, Program::Known(_)) {
+            return Err(GiveUp::Change);
+        }
+        let (rules, start) = (self.script_rules(now_ms, is_readonly), reply.position());
         let (mut calls, mut give_up) = (SmallVec::new(), None);
         let result = run_lua(&mut Reader { keyspace: self, requester, now_ms }, database, reply, |runner, reply| {
-            let (guard, none) = (Some(Guard::new(&self.local.limits)), Cell::new(None));
-            let mut attempt =
-                Attempt { runner, keyspace: self, database, now_ms, guard, calls: SmallVec::new(), give_up: none };
+            let mut attempt = Attempt {
+                runner,
+                keyspace: self,
+                database,
+                now_ms,
+                guard: Some(Guard::new(&self.local.limits)),
+                calls: SmallVec::new(),
+                give_up: Cell::new(None),
+                checks: (!is_readonly).then_some(0),
+                deadline: None,
+            };
             let result = program.run(args, rules, &mut attempt, reply);
             (calls, give_up) = (attempt.calls, attempt.give_up.get());
             result
@@ -155,8 +196,8 @@ impl Keyspace {
         let guard = reply.guard.take().expect("a script has a guard");
         match (give_up, result) {
             (Some(reason), _) => return Err(reason),
-            // It would only reach the limit again.
-            (None, Err(error)) if guard.reached().is_some() => {
+            // It would only reach this member's limit again.
+            (None, Err(error)) if is_readonly && guard.reached().is_some() => {
                 self.note_limit(&guard);
                 reply.truncate(start);
                 reply.error(&error);

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `dispatch` | runs one read or write |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
+//! | `no_ops` | recognizes and answers the writes that would change nothing |
 //! | `attempt` | runs a request without a log entry, unless it turns out to need one |
 //! | `once` | runs a write at most once for a token |
 //! | `functions` | loads, lists and deletes libraries of functions |
@@ -18,6 +19,8 @@
 //! | `prefetch` | loads the keys of the next requests into the processor's cache |
 
 pub(super) mod attempt;
+#[cfg(test)]
+mod attempt_tests;
 mod counting;
 mod dispatch;
 #[cfg(test)]
@@ -25,6 +28,7 @@ mod function_tests;
 mod functions;
 #[cfg(test)]
 mod memory_tests;
+mod no_ops;
 mod old_scripts;
 mod once;
 pub mod outcome;

@@ -3,6 +3,7 @@
 //! | file | checks |
 //! | --- | --- |
 //! | `workers` | that blocked clients are woken, time out, and get each element once |
+//! | `contenders` | that a lock, a limiter and a list have the right number of winners among all members' clients |
 //! | `ttls` | the TTLs of keys of all types, which are rewritten |
 //! | `fields` | the TTLs of hash fields, at all members, with watches and notifications |
 //! | `subscribers` | that a subscriber gets each message once, or is disconnected |
@@ -15,6 +16,7 @@
 //! | `bystander` | that a former leader disconnects its clients |
 
 mod bystander;
+mod contenders;
 mod dialogues;
 mod fields;
 mod hoarder;
@@ -75,6 +77,7 @@ impl Probes {
             Box::new(hoarder::Hoarder::default()),
             Box::new(readers::Readers::default()),
             Box::new(restricted::Restricted::default()),
+            Box::new(contenders::Contenders::default()),
         ];
         all.retain(|_| cluster.rng.random());
         all.push(Box::new(bystander::Bystander::default()));

@@ -100,9 +100,15 @@ impl Items {
     /// Whether a key, or one of its fields, expires after the clock's time and up to `later_ms`. If there are `names`,
     /// only those fields count.
     pub(in crate::redis::keyspace) fn expires_by(&self, key: &[u8], names: Option<&[&[u8]]>, later_ms: u64) -> bool {
-        let Some(item) = self.at(&self.locate(key)) else {
-            return false;
-        };
+        self.at(&self.locate(key)).is_some_and(|item| self.item_expires_by(item, names, later_ms))
+    }
+
+    pub(in crate::redis::keyspace) fn item_expires_by(
+        &self,
+        item: &Item,
+        names: Option<&[&[u8]]>,
+        later_ms: u64,
+    ) -> bool {
         let is_between = |end_ms: Option<u64>| end_ms.is_some_and(|it| it > self.clock.ms && it <= later_ms);
         is_between(item.expiry_ms())
             || item.field_expiry_ms().is_some_and(|first_ms| first_ms <= later_ms)

@@ -1,0 +1,141 @@
+//! Guesses which writes will change nothing, so that their origin can answer them like reads.
+//!
+//! A `SET NX` on a held lock, a pop from an empty list and a limiter's script that denies are writes only by name. A
+//! *guess* is such a write for which the origin asks for a read index instead of a log entry. Once that index is applied,
+//! the origin makes an [attempt](Keyspace::attempt). If that shows that the write does nothing, its reply is linearizable
+//! like that of any read. Otherwise the write [moves to the log](super::unsettled). It has had no number in a run until
+//! then, so it still runs once.
+//!
+//! So correctness does not depend on this module. A wrong guess costs a read's round trip, during which the writes of
+//! other connections may overtake it.
+//!
+//! - A plain command is a guess if it would do nothing on this member's present keys.
+//! - A script is a guess if its last run with the same first key changed nothing. The script alone would say too little,
+//!   because a limiter allows most users while it denies an attacker.
+//! - Neither is a guess while an earlier write at this member may change one of its keys. A client that releases a lock
+//!   on one connection and takes it on another relies on that order.
+
+use std::hash::BuildHasher;
+
+use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+
+use crate::redis::database::split_prefix;
+use crate::redis::op::Op;
+use crate::redis::transaction::commands;
+use crate::redis::{Class, Keyspace, Spec};
+
+/// Beyond so many scripts, or pairs of a script and a key, all are forgotten.
+const MAX_REMEMBERED: usize = 1 << 16;
+/// A script that has changed nothing with so many new keys in a row is a guess with any key.
+const NEW_KEYS_FOR_ANY: u8 = 8;
+/// After an [unsuitable](crate::redis::keyspace::GiveUp::Unsuitable) attempt, so many runs of its script are logged.
+const PAUSED_RUNS: u8 = 64;
+/// Keys with the same hash share a slot, which can only prevent a guess.
+const KEY_SLOTS: usize = 1 << 13;
+
+#[cfg(test)]
+thread_local! {
+    /// Whether all members in this thread guess wherever they may, so that many guesses are wrong.
+    pub(crate) static GUESSES_ALWAYS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+fn guesses_always() -> bool {
+    #[cfg(test)]
+    return GUESSES_ALWAYS.get();
+    #[cfg(not(test))]
+    false
+}
+
+/// What is known of a script that has changed nothing at least once.
+#[derive(Debug, Default)]
+struct History {
+    new_keys: u8,
+    paused_runs: u8,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Guesses {
+    scripts: FxHashMap<u64, History>,
+    /// The pairs of a script and a first key whose last run changed nothing.
+    harmless: FxHashSet<u64>,
+    /// For each slot, the serial number of the last write that may change a key in it. Empty until it is needed.
+    last_changes: Vec<Option<u64>>,
+    last_flush: Option<u64>,
+    /// The writes below this serial number have been [noted](Self::note_pending).
+    pub noted_below: u64,
+}
+
+/// The hashes of the script of an `EVAL` or `EVALSHA`, and of that with its first key. `None` for any other request.
+fn script_hashes(spec: &Spec, prefixed: &[&[u8]]) -> Option<[u64; 2]> {
+    let (database, args) = split_prefix(prefixed);
+    let script = FxBuildHasher.hash_one(args.get(1).filter(|_| matches!(spec.op, Op::Eval | Op::Evalsha))?);
+    Some([script, FxBuildHasher.hash_one((script, database, spec.keys(args).next()))])
+}
+
+fn slot(key: &[u8]) -> usize {
+    FxBuildHasher.hash_one(key) as usize % KEY_SLOTS
+}
+
+impl Guesses {
+    /// Whether a write is expected to change nothing, unless a pending one changes its keys first.
+    #[inline]
+    pub(super) fn expects_no_change(&mut self, spec: &Spec, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+        if !spec.may_change_nothing() || spec.may_block() {
+            return false;
+        }
+        let expects = match script_hashes(spec, args) {
+            None => keyspace.is_no_op(spec, args),
+            Some([script, pair]) => self.scripts.get_mut(&script).is_some_and(|history| {
+                history.paused_runs = history.paused_runs.max(1) - 1;
+                history.paused_runs == 0 && (history.new_keys >= NEW_KEYS_FOR_ANY || self.harmless.contains(&pair))
+            }),
+        };
+        expects || guesses_always()
+    }
+
+    /// Whether an attempt of this script has just been unsuitable.
+    pub(super) fn is_paused(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        script_hashes(spec, args).and_then(|[script, _]| self.scripts.get(&script)).is_some_and(|it| it.paused_runs > 0)
+    }
+
+    pub(super) fn note_unsuitable(&mut self, spec: &Spec, args: &[&[u8]]) {
+        if let Some(history) = script_hashes(spec, args).and_then(|[script, _]| self.scripts.get_mut(&script)) {
+            history.paused_runs = PAUSED_RUNS;
+        }
+    }
+
+    /// Learns from a request that the leader has run.
+    pub(super) fn note_outcome(&mut self, spec: &Spec, args: &[&[u8]], is_harmless: bool) {
+        let Some([script, pair]) = script_hashes(spec, args) else { return };
+        if !is_harmless {
+            self.scripts.entry(script).and_modify(|history| history.new_keys = 0);
+            self.harmless.remove(&pair);
+            return;
+        }
+        if self.scripts.len().max(self.harmless.len()) >= MAX_REMEMBERED {
+            (self.scripts, self.harmless) = Default::default();
+        }
+        let history = self.scripts.entry(script).or_default();
+        history.new_keys = history.new_keys.saturating_add(self.harmless.insert(pair).into());
+    }
+
+    /// Records the keys of a pending write that is expected to change them.
+    pub(super) fn note_pending(&mut self, serial: u64, spec: &Spec, prefixed: &[&[u8]]) {
+        let args = split_prefix(prefixed).1;
+        if spec.op == Op::Exec {
+            let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
+            return writes.for_each(|(spec, args)| self.note_pending(serial, spec, &args));
+        }
+        if spec.class(args) == Class::Flush {
+            self.last_flush = Some(serial);
+        }
+        self.last_changes.resize(KEY_SLOTS, None);
+        spec.keys(args).for_each(|key| self.last_changes[slot(key)] = Some(serial));
+    }
+
+    /// Whether a [noted](Self::note_pending) write, from the serial number `oldest` on, may change a request's keys.
+    pub(super) fn has_pending_change(&self, oldest: u64, spec: &Spec, args: &[&[u8]]) -> bool {
+        let last_changes = spec.keys(split_prefix(args).1).map(|key| *self.last_changes.get(slot(key))?);
+        last_changes.chain([self.last_flush]).any(|serial| serial >= Some(oldest)) && !guesses_always()
+    }
+}

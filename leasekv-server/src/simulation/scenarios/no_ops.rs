@@ -1,0 +1,130 @@
+//! Writes that change nothing, at the standalone ports.
+
+use std::time::Duration;
+
+use super::reads::{NO_DISK, SLOW_SYNC, clients, entries, set_round_trip, time_of};
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::{ConnectionId, words};
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::world::{Plan, World};
+
+/// Allows two requests for each key.
+const LIMIT: &str = "EVAL return(redis.call('LLEN',KEYS[1])<2)and(redis.call('LPUSH',KEYS[1],1)) 1";
+
+/// Runs `test` with two clients of the leader, and again with two of a follower. The lock is held.
+fn at_each_member(test: impl Fn(&mut World, [ConnectionId; 2])) {
+    for number in 1..3 {
+        let mut world = quiet_world(1, Plan::default());
+        let both = [(); 2].map(|()| clients(&mut world).1[number]);
+        time_of(&mut world, both[0], &["SET lock mine"], 1);
+        test(&mut world, both);
+    }
+}
+
+/// Returns the reply to a request, and whether it has needed a log entry.
+fn ask(world: &mut World, client: ConnectionId, line: &str) -> (String, bool) {
+    let leader = world.cluster.leader();
+    let before = entries(world, leader);
+    time_of(world, client, &[line], 1);
+    (world.replies(client).pop().expect("a reply").trim_end().replace("\r\n", " "), entries(world, leader) > before)
+}
+
+#[test]
+fn only_a_request_that_is_known_to_change_nothing_needs_no_entry() {
+    at_each_member(|world, [client, _]| {
+        let (attacker, user) = (format!("{LIMIT} attacker"), format!("{LIMIT} user"));
+        for (line, reply, is_logged) in [
+            ("SET lock other NX PX 100", "$-1", false),
+            ("SET lock other NX GET", "$4 mine", false),
+            ("RPOP jobs", "$-1", false),
+            ("LREM jobs 0 a", ":0", false),
+            ("DEL none lock2", ":0", false),
+            ("ONCE token RPOP jobs", "$-1", true),
+            ("PUBLISH nobody text", ":0", true),
+            (&attacker, ":1", true),
+            (&attacker, ":2", true),
+            (&attacker, "$-1", true),
+            (&attacker, "$-1", false),
+            (&user, ":1", true),
+            (&attacker, "$-1", false),
+            ("DEL attacker", ":1", true),
+            (&attacker, ":1", true),
+            ("SCRIPT FLUSH", "+OK", true),
+            ("EVAL return(7) 0", ":7", true),
+            ("EVAL return(7) 0", ":7", false),
+            ("SCRIPT FLUSH", "+OK", true),
+            ("EVAL return(7) 0", ":7", true),
+        ] {
+            assert_eq!(ask(world, client, line), (reply.to_owned(), is_logged), "{line}");
+        }
+    });
+}
+
+#[test]
+fn a_script_that_only_reads_soon_needs_no_entry_for_new_keys() {
+    at_each_member(|world, [client, _]| {
+        let logged = (0..20).filter(|key| ask(world, client, &format!("EVAL return(1) 1 key{key}")).1);
+        assert_eq!(logged.count(), 8);
+    });
+}
+
+#[test]
+fn an_attempt_follows_a_pending_release_on_another_connection() {
+    for release in [&["DEL lock"][..], &["FLUSHALL"], &["MULTI", "UNLINK lock", "EXEC"]] {
+        at_each_member(|world, [holder, waiter]| {
+            (0..3).for_each(|index| world.cluster.set_sync(index, SLOW_SYNC));
+            world.send_all(holder, &Vec::from_iter(release.iter().map(|line| words(line))));
+            world.run_for(NO_DISK);
+            assert_eq!(ask(world, waiter, "SET lock other NX").0, "+OK", "{release:?}");
+        });
+    }
+}
+
+#[test]
+fn attempts_at_a_hot_lock_leave_the_log_again_after_a_renewal() {
+    at_each_member(|world, [holder, _]| {
+        let member = world.cluster.connections[holder].member;
+        let waiters = [(); 5].map(|()| world.connect_standalone(member));
+        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(20)));
+        world.send(holder, "PEXPIRE lock 60000");
+        // At any time, some attempt is unanswered.
+        for waiter in waiters.iter().cycle().take(40) {
+            world.send(*waiter, "SET lock other NX");
+            world.run_for(Duration::from_millis(12));
+        }
+        assert!(time_of(world, holder, &["SET lock other NX"], 1) < NO_DISK);
+    });
+}
+
+#[test]
+fn a_write_behind_a_guess_waits_no_longer_than_alone() {
+    at_each_member(|world, [client, _]| {
+        set_round_trip(Duration::from_millis(40));
+        (0..60).for_each(|_| _ = time_of(world, client, &["INCR warm"], 1));
+        let alone = time_of(world, client, &["INCR n"], 1);
+        let behind = time_of(world, client, &["SET lock other NX", "GET n", "INCR n"], 3);
+        assert!(behind < alone + NO_DISK, "{behind:?} against {alone:?}");
+        assert!(world.replies(client).ends_with(&["$-1\r\n", "$1\r\n1\r\n", ":2\r\n"].map(String::from)));
+    });
+}
+
+#[test]
+fn a_wrong_guess_runs_once_and_before_the_later_requests_of_its_connection() {
+    for leaves in [false, true] {
+        at_each_member(|world, [client, observer]| {
+            let (leader, pop) = (world.cluster.leader(), "EVAL return(redis.call('LPOP',KEYS[1])) 1 jobs");
+            ask(world, client, pop);
+            let producer = world.connect(leader);
+            ask(world, producer, "RPUSH jobs a b");
+            set_round_trip(Duration::from_millis(40));
+            world.send_all(client, &[words(pop), words("LLEN jobs")]);
+            if leaves {
+                world.run_for(NO_DISK);
+                world.cluster.close(client);
+            }
+            world.run_for(SECOND);
+            assert!(leaves || world.replies(client).ends_with(&["$1\r\na\r\n", ":1\r\n"].map(String::from)));
+            assert_eq!(ask(world, observer, "LRANGE jobs 0 -1").0, "*1 $1 b");
+        });
+    }
+}
