@@ -25,6 +25,7 @@ mod served_pops;
 mod slow_disks;
 mod snapshots;
 mod sole_voters;
+mod transcripts;
 mod turns;
 mod upgrades;
 mod waits;
