@@ -2,7 +2,11 @@
 //!
 //! PUBLISH is a write in the log, so each member delivers the same messages in the same order. Subscriptions are not
 //! replicated, but a member knows how many subscribers the others have.
+//!
+//! Each member matches a message against its own patterns. The publisher's member must also count the receivers at all
+//! members. To keep that cheap, it skips the patterns that have a pair of adjacent bytes which the channel's name lacks.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -88,15 +92,24 @@ pub struct Channels {
     pub announcements: usize,
     /// The topics whose number of subscribers has changed since the other members were told. `None` if they need not know.
     pub changed: Option<BTreeSet<Topic>>,
-    /// The numbers of subscribers at the other members, by member. None of them is 0.
-    pub elsewhere: BTreeMap<u16, BTreeMap<Topic, usize>>,
+    /// The numbers of subscribers at the other members, by member. None is 0. Each is paired with [`needed_pairs`].
+    pub elsewhere: BTreeMap<u16, BTreeMap<Topic, (usize, u128)>>,
+    /// The [`needed_pairs`] of the patterns in `by_pattern`.
+    own_pairs: BTreeMap<Arc<[u8]>, u128>,
 }
 
 impl Channels {
     /// Records that a client has subscribed to a topic, or has left it.
     pub(crate) fn note_change(&mut self, topic: impl FnOnce() -> Topic) {
+        let topic = topic();
+        if let Topic::Pattern(pattern) = &topic {
+            _ = match self.by_pattern.get_key_value(&**pattern) {
+                Some((shared, _)) => self.own_pairs.insert(Arc::clone(shared), needed_pairs(pattern)),
+                None => self.own_pairs.remove(&**pattern),
+            };
+        }
         if let Some(changed) = self.changed.as_mut().filter(|changed| changed.len() < MAX_CHANGED) {
-            changed.insert(topic());
+            changed.insert(topic);
         }
     }
 
@@ -125,9 +138,13 @@ impl Channels {
 
     /// The patterns that have subscribers at each other member, with their numbers.
     pub(crate) fn patterns_elsewhere(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.patterns_elsewhere_with(|_| true)
+    }
+
+    fn patterns_elsewhere_with(&self, has_pairs: impl Fn(u128) -> bool) -> impl Iterator<Item = (&[u8], usize)> {
         let all = self.elsewhere.values();
         let patterns = all.flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..Topic::Shard(Vec::new())));
-        patterns.map(|(pattern, count)| (pattern.name(), *count))
+        patterns.filter(move |(_, it)| has_pairs(it.1)).map(|(pattern, (count, _))| (pattern.name(), *count))
     }
 
     /// The number of a topic's subscribers at this member.
@@ -142,24 +159,27 @@ impl Channels {
 
     /// The number of a topic's subscribers at the other members.
     pub(crate) fn count_elsewhere(&self, topic: &Topic) -> usize {
-        self.elsewhere.values().filter_map(|counts| counts.get(topic)).sum()
+        self.elsewhere.values().filter_map(|counts| Some(counts.get(topic)?.0)).sum()
     }
 
     /// Records the number of a topic's subscribers at another member.
     pub(crate) fn set_count(&mut self, member: u16, topic: Topic, count: usize) {
-        let counts = self.elsewhere.entry(member).or_default();
+        let (counts, needed) = (self.elsewhere.entry(member).or_default(), needed_pairs(topic.name()));
         match count {
             0 => counts.remove(&topic),
-            _ => counts.insert(topic, count.min(u32::MAX as usize)),
+            _ => counts.insert(topic, (count.min(u32::MAX as usize), needed)),
         };
     }
 
     /// The number of clients at all members that get a message on `channel`.
     pub(crate) fn receivers_anywhere(&self, kind: ChannelKind, channel: &[u8]) -> usize {
-        let patterns = self.patterns_elsewhere().take_while(|_| kind == ChannelKind::Ordinary);
-        let matching = patterns.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
-        let by_pattern: usize = matching.map(|(_, count)| count).sum();
-        self.receivers_of(kind, channel).count() + self.count_elsewhere(&kind.topic(channel)) + by_pattern
+        let (topic, present) = (kind.topic(channel), LazyCell::new(|| byte_pairs(channel)));
+        let own = self.own_pairs.iter().filter(|(_, needed)| *needed & !*present == 0);
+        let own = own.filter_map(|(pattern, _)| Some((&**pattern, self.by_pattern.get(pattern)?.len())));
+        let others = self.patterns_elsewhere_with(|needed| needed & !*present == 0);
+        let candidates = (kind == ChannelKind::Ordinary).then(|| own.chain(others)).into_iter().flatten();
+        let matching = candidates.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
+        self.own_count(&topic) + self.count_elsewhere(&topic) + matching.map(|(_, count)| count).sum::<usize>()
     }
 
     /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
@@ -243,11 +263,24 @@ impl Channels {
     }
 }
 
+/// The [`byte_pairs`] that every match of a pattern has. Those from the first class such as `[ab]` on are left out.
+fn needed_pairs(pattern: &[u8]) -> u128 {
+    pattern.split(|byte| *byte == b'[').next().map_or(0, byte_pairs)
+}
+
+/// A Bloom filter of the pairs of adjacent bytes in `text`, without those that have a special meaning in a pattern.
+fn byte_pairs(text: &[u8]) -> u128 {
+    let pairs = text.array_windows().filter(|pair| !pair.iter().any(|byte| matches!(byte, b'*' | b'?' | b'\\')));
+    pairs.fold(0, |bits, pair| bits | 1 << (u16::from_le_bytes(*pair).wrapping_mul(40_503) >> 9))
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct TooSlow;
 
 /// Matches a pattern in linear time, or gives up.
 fn matches_quickly(pattern: &[u8], channel: &[u8]) -> Result<bool, TooSlow> {
+    #[cfg(test)]
+    tests::MATCHED.update(|count| count + 1);
     let mut left = STEPS_PER_BYTE * (pattern.len() + channel.len());
     try_match(pattern, channel, |steps| {
         left = left.checked_sub(steps).ok_or(TooSlow)?;
@@ -257,7 +290,67 @@ fn matches_quickly(pattern: &[u8], channel: &[u8]) -> Result<bool, TooSlow> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
+    use rand::rngs::Xoshiro256PlusPlus;
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
+    use crate::redis::glob::matches;
+
+    thread_local! {
+        /// How many patterns this thread has matched against a channel.
+        pub(super) static MATCHED: Cell<usize> = const { Cell::new(0) };
+    }
+
+    /// Sets the number of a pattern's subscribers. Member 0 is the one that has these `channels`.
+    fn subscribe(channels: &mut Channels, member: u16, pattern: &[u8], count: u64) {
+        if member > 0 {
+            return channels.set_count(member, Topic::Pattern(pattern.to_vec()), count as usize);
+        }
+        match count {
+            0 => channels.by_pattern.remove(pattern),
+            _ => channels.by_pattern.insert(pattern.into(), (0..count).collect()),
+        };
+        channels.note_change(|| Topic::Pattern(pattern.to_vec()));
+    }
+
+    #[test]
+    fn the_publishers_member_matches_hardly_more_patterns_than_the_others() {
+        for form in ["user:#:*", "*:#:*", "*:#:event?"] {
+            let mut channels = Channels::default();
+            for number in 0..60_000 {
+                subscribe(&mut channels, number % 3, form.replace('#', &number.to_string()).as_bytes(), 1);
+            }
+            MATCHED.set(0);
+            assert_eq!(channels.publish(b"user:31415:events", b"text"), 0);
+            let at_each_member = MATCHED.take();
+            assert_eq!(channels.receivers_anywhere(ChannelKind::Ordinary, b"user:31415:events"), 1);
+            assert!(MATCHED.get() < at_each_member / 20, "{form}: {} and {at_each_member}", MATCHED.get());
+        }
+    }
+
+    #[test]
+    fn every_matching_pattern_counts_until_its_subscribers_leave() {
+        let rng = &mut Xoshiro256PlusPlus::seed_from_u64(1);
+        let text = |rng: &mut Xoshiro256PlusPlus| {
+            Vec::from_iter((0..rng.random_range(0..6)).map(|_| b"aaabb**?[]^-\\"[rng.random_range(0..13)]))
+        };
+        let (mut channels, mut counts) = (Channels::default(), BTreeMap::new());
+        for _ in 0..2_000 {
+            let (member, pattern, count, channel) =
+                (rng.random_range(0..3), text(rng), rng.random_range(0..3), text(rng));
+            subscribe(&mut channels, member, &pattern, count);
+            counts.insert((member, pattern), count as usize);
+            let expected = counts.iter().filter(|((_, pattern), _)| matches(pattern, &channel)).map(|(_, count)| count);
+            assert_eq!(
+                channels.receivers_anywhere(ChannelKind::Ordinary, &channel),
+                expected.sum::<usize>(),
+                "{channel:?}"
+            );
+            assert_eq!(channels.receivers_anywhere(ChannelKind::Shard, &channel), 0);
+        }
+    }
 
     #[test]
     fn a_pattern_that_takes_quadratic_time_loses_its_subscribers() {
