@@ -37,7 +37,8 @@
 //! another member's announcement of a blocked pop. For example, if A, B and C are blocked on a list and two elements
 //! are pushed, A and B run, and C stays queued. If D arrives before their pops are applied, it sees two elements but
 //! three older pops. So D *makes way*: it joins the queue behind C, although the list is not empty. Whenever a key
-//! changes, or a running pop ends, the queues at that key are examined again.
+//! changes, or a running pop ends, the queues at that key are examined again. If only one consumer group is concerned,
+//! as by an `XACK`, only its queues are examined, because a stream may have thousands of groups.
 //!
 //! A new pop without an element first runs as a read that *only checks* its arguments and the types of its keys. So it
 //! gets its errors at once, as in Redis, but cannot take an older pop's element.
@@ -100,14 +101,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::claims::{Claims, group_id};
+use super::claims::Claims;
 use super::idle::IdleTimers;
 use super::replies::Replies;
 use super::request::{ConnectionId, Packed, Submitted};
 use super::waiters::{Position, Queue, State, Supply, Waiter, Waiters};
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::streams::reading::XreadArgs;
-use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
+use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, Scope, group_id, has_destination};
 use crate::redis::reply::Shape;
 use crate::redis::{Error, Group, Keyspace, Spec, unpack};
 use leasekv::consensus::{Index, Time};
@@ -184,9 +185,9 @@ pub(crate) struct Blocked {
     /// [`is_logged`](Self::is_logged).
     log_epoch: u64,
     /// The keys that may have changed. Their queues must be examined again.
-    changed: BTreeSet<KeyId>,
+    changed: BTreeSet<Scope>,
     /// The keys that changed while pops were deferred. Their queues of pops are examined when the deferral ends.
-    deferred: BTreeSet<KeyId>,
+    deferred: BTreeSet<Scope>,
     /// The waiters that have joined their queues since the keys were last examined. Some may have left again.
     newcomers: Vec<Position>,
     idle_timers: IdleTimers,
@@ -274,6 +275,7 @@ impl Blocked {
             return false;
         };
         let state = self.waiters[position].state;
+        assert!(!state.is_queued(), "a queued request does not run");
         // As in Redis, a key of the wrong type is an error when the request arrives. For a request that has already
         // waited, it only means that there is no data yet. The exceptions are moves such as `BLMOVE`, whose destination
         // may have the wrong type, and `XREADGROUP`, whose stream has been replaced.
@@ -293,7 +295,7 @@ impl Blocked {
             self.waiters.set_state(position, State::Queued { has_seen_empty: !request.only_checks, is_new: true });
         // The keys may have data even so: the request may only have checked, or a later request in the same log entry
         // may have pushed.
-        self.changed.extend(&waiter.wait.keys);
+        self.changed.extend(waiter.scopes());
         self.newcomers.push(position);
         true
     }
@@ -304,8 +306,8 @@ impl Blocked {
         if let Some(position) = self.waiters.position_of(connection)
             && self.waiters[position].state.is_underway()
         {
-            let keys = self.waiters.set_state(position, State::Arrived).wait.keys.clone();
-            self.note_changes(keys.into_iter().map(Some));
+            let scopes = Vec::from_iter(self.waiters.set_state(position, State::Arrived).scopes());
+            self.note_changes(scopes.into_iter().map(Some));
         }
     }
 
@@ -336,7 +338,8 @@ impl Blocked {
     /// Records this member's estimate of the clock that expires keys. Call it before [`take_ready`](Self::take_ready).
     pub(crate) fn note_log_time(&mut self, log_ms: u64) {
         self.log_ms = log_ms;
-        self.changed.extend(std::iter::from_fn(|| self.idle_timers.take_due(log_ms)));
+        self.changed
+            .extend(std::iter::from_fn(|| self.idle_timers.take_due(log_ms)).map(|(key, group)| (key, Some(group))));
     }
 
     /// Wakes all queued waiters, oldest first, except those for whose connection `stays` returns `true`.
@@ -359,14 +362,14 @@ impl Blocked {
     fn end(&mut self, position: Position) -> Waiter {
         self.claims.release(position);
         let waiter = self.waiters.remove(position);
-        for &key in waiter.wait.keys.iter().filter(|_| waiter.wait.claim.is_some()) {
-            if self.waiters.queues(key).all(|queue| queue.min_idle_ms.is_none()) {
-                self.idle_timers.set(key, None);
+        for scope in waiter.scopes().filter(|_| waiter.wait.claim.is_some()) {
+            if self.waiters.queues(scope).all(|queue| queue.min_idle_ms.is_none()) {
+                self.idle_timers.set((scope.0, waiter.queue.consumer_group), None);
             }
         }
         // An element may have been reserved for this waiter, and not taken. So examine the next waiters.
         if waiter.state.is_underway() {
-            self.note_changes(waiter.wait.keys.iter().copied().map(Some));
+            self.note_changes(waiter.scopes().map(Some));
         }
         waiter
     }
@@ -388,7 +391,7 @@ impl Blocked {
     }
 
     /// Marks keys as changed, so that their queues are examined again. A `None` marks all keys.
-    pub(crate) fn note_changes(&mut self, keys: impl Iterator<Item = Option<KeyId>>) {
+    pub(crate) fn note_changes(&mut self, keys: impl Iterator<Item = Option<Scope>>) {
         if self.has_pops() || self.has_readers() {
             let awaited = self.awaited(keys);
             self.changed.extend(awaited);
@@ -396,12 +399,12 @@ impl Blocked {
     }
 
     /// Returns those of `keys` at which a waiter is queued, in the same order. A `None` stands for all keys.
-    pub(crate) fn awaited(&self, keys: impl Iterator<Item = Option<KeyId>>) -> Vec<KeyId> {
+    pub(crate) fn awaited(&self, keys: impl Iterator<Item = Option<Scope>>) -> Vec<Scope> {
         let mut awaited = Vec::new();
         for key in keys {
             match key {
                 Some(key) => awaited.extend(self.waiters.queues(key).next().map(|_| key)),
-                None => awaited.extend(self.waiters.keys()),
+                None => awaited.extend(self.waiters.keys().map(|key| (key, None))),
             }
         }
         awaited.dedup();
@@ -410,7 +413,7 @@ impl Blocked {
 
     /// Whether a pop is queued at `key`.
     pub(crate) fn has_pop_at(&self, key: KeyId) -> bool {
-        self.waiters.queues(key).any(|queue| queue.pops)
+        self.waiters.queues((key, None)).any(|queue| queue.pops)
     }
 
     /// Wakes the waiters for which data has arrived, and returns their requests, oldest first.
@@ -481,9 +484,13 @@ impl Blocked {
         let mut wakeups = Wakeups::default();
         // A pop is queued under each of its keys, and `has_empty_keys` reads all of them. So check each pop only once.
         let mut visited = BTreeSet::new();
-        for key in std::mem::take(&mut self.changed) {
+        let groups = std::mem::take(&mut self.changed).into_iter().flat_map(|(key, group)| {
+            let queued = self.waiters.queues((key, group)).map(|queue| queue.consumer_group);
+            queued.chain(group).map(move |group| (key, group))
+        });
+        for (key, group) in BTreeSet::from_iter(groups) {
             let (mut oldest_rival, mut next_idle_ms) = (None, None);
-            for queue in Vec::from_iter(self.waiters.queues(key)) {
+            for queue in Vec::from_iter(self.waiters.queues((key, Some(group)))) {
                 // A pop that was making way may time out normally once it has seen its keys empty.
                 while let Some(first) = self.waiters.first_making_way(key, queue)
                     && visited.insert(first)
@@ -492,7 +499,7 @@ impl Blocked {
                     self.waiters.set_state(first, State::Queued { has_seen_empty: true, is_new: false });
                 }
                 if defers_pops && queue.pops {
-                    self.deferred.insert(key);
+                    self.deferred.insert((key, Some(group)));
                     continue;
                 }
                 if queue.min_idle_ms.is_some() {
@@ -505,45 +512,39 @@ impl Blocked {
                 };
                 // If an element is being left for another member's client, find the oldest such client, so that
                 // `Claims` can limit the wait for it.
-                let oldest = self.claims.rivals(key, queue.consumer_group).next().filter(|_| unserved.has_yielded);
-                oldest_rival = oldest_rival.into_iter().chain(oldest).min();
+                oldest_rival = oldest_rival.or(self.claims.rivals(key, group).next().filter(|_| unserved.has_yielded));
                 // Announce the pop again, because its earlier claim may have been lost or dropped.
                 let Waiter { request, wait, since, .. } = &self.waiters[unserved.position];
                 if may_claim(request.connection) {
                     self.claims.claim(unserved.position, *since, wait, now);
                 }
             }
-            self.claims.note_yielding(key, oldest_rival, now);
-            self.idle_timers.set(key, next_idle_ms);
+            self.claims.note_yielding((key, group), oldest_rival, now);
+            self.idle_timers.set((key, group), next_idle_ms);
         }
         wakeups
     }
 
     /// The number of readers that are queued at `keys`.
-    pub(crate) fn count_readers(&self, keys: &[KeyId]) -> usize {
-        let at = |key| {
-            self.waiters
-                .queues(key)
-                .filter(|queue| !queue.pops)
-                .flat_map(|queue| self.waiters.queued(key, queue))
-                .count()
-        };
-        keys.iter().copied().map(at).sum()
+    pub(crate) fn count_readers(&self, keys: &[Scope]) -> usize {
+        self.reader_queues(keys).map(|(key, queue)| self.waiters.queued(key, queue).count()).sum()
+    }
+
+    fn reader_queues(&self, keys: &[Scope]) -> impl Iterator<Item = (KeyId, Queue)> {
+        keys.iter().flat_map(|scope| self.waiters.queues(*scope).filter(|queue| !queue.pops).map(|it| (scope.0, it)))
     }
 
     /// Wakes the readers at `keys` that have data. The caller must run them at once.
-    pub(crate) fn take_readers(&mut self, keys: &[KeyId], keyspace: &Keyspace) -> Vec<Packed> {
+    pub(crate) fn take_readers(&mut self, keys: &[Scope], keyspace: &Keyspace) -> Vec<Packed> {
         let mut wakeups = Wakeups::default();
-        for &key in keys {
-            for queue in self.waiters.queues(key).filter(|queue| !queue.pops) {
-                self.examine(key, queue, ExaminedState::Applied, keyspace, &mut wakeups);
-            }
+        for (key, queue) in self.reader_queues(keys) {
+            self.examine(key, queue, ExaminedState::Applied, keyspace, &mut wakeups);
         }
         self.wake(wakeups.ready)
     }
 
     /// The queues of pops at `key`.
-    pub(crate) fn pop_queues(&self, key: KeyId) -> Vec<Queue> {
+    pub(crate) fn pop_queues(&self, key: Scope) -> Vec<Queue> {
         self.waiters.queues(key).filter(|queue| queue.pops).collect()
     }
 
@@ -552,10 +553,11 @@ impl Blocked {
     /// [`Served`](super::served::Served).
     pub(crate) fn take_pop(
         &mut self,
-        key: KeyId,
+        (key, _): Scope,
         queue: Queue,
         keyspace: &Keyspace,
     ) -> Option<(Packed, Option<Error>)> {
+        assert!(queue.pops, "only pops are served in a trial");
         let mut wakeups = Wakeups::default();
         // Skip a missing list or sorted set. A pop in this queue may have an element at another of its keys, but the
         // other key's queue decides who gets that element. A missing stream is examined, because it makes `XREADGROUP`

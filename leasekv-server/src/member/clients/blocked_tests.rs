@@ -138,7 +138,7 @@ impl Scene {
     fn try_push(&mut self) -> Option<u64> {
         let (Clients { blocked, served, .. }, push, mut client) = (&mut self.clients, words("rpush jobs a"), None);
         let spec = look_up(&push).expect("a command");
-        let key = self.keyspace.key_ids(spec, &push).next().expect("a key");
+        let key = (self.keyspace.key_ids(spec, &push).next().expect("a key"), None);
         self.keyspace.trial(self.keyspace.clock(), 1 << 20, |trial| {
             trial.request(spec, &push, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
             if let Some(((request, args), _)) = blocked.take_pop(key, blocked.pop_queues(key)[0], trial.keyspace()) {

@@ -21,9 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use siphasher::sip::SipHasher13;
 
-use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
+use crate::redis::keyspace::waiting::{BlockingRequest, GroupId, KeyId, Scope, group_id};
 use leasekv::consensus::{Index, Time};
 use leasekv::id::Id;
 
@@ -50,13 +49,6 @@ type Rival = (Index, Claimant);
 /// Sorts before every real rival, and so serves as the start of a range.
 const OLDEST: Rival = (Index::ZERO, (Id(0), 0));
 
-/// The hash of a consumer group's name. Pops from lists and sorted sets use the empty name.
-pub(crate) type GroupId = u64;
-
-pub(crate) fn group_id(name: &[u8]) -> GroupId {
-    SipHasher13::new().hash(name)
-}
-
 /// Another member's [`Claim`], with the name of the consumer group replaced by its hash.
 #[derive(Debug, PartialEq, Eq)]
 struct StoredClaim {
@@ -77,11 +69,11 @@ pub(crate) struct Claims {
     others: BTreeMap<Claimant, StoredClaim>,
     /// An index of `others`, in which the rivals for one key and consumer group are adjacent, the oldest first.
     by_key: BTreeSet<(KeyId, GroupId, Rival)>,
-    /// The keys at which this member is *yielding*, that is, leaving an element for a rival. Each has that rival, and
-    /// the time by which the rival must take the element.
-    yielding: BTreeMap<KeyId, (Rival, Time)>,
+    /// The keys and consumer groups at which this member is *yielding*, that is, leaving an element for a rival. Each has
+    /// that rival, and the time by which the rival must take the element.
+    yielding: BTreeMap<(KeyId, GroupId), (Rival, Time)>,
     /// The keys of dropped claims. The requests that are blocked on them must be checked again.
-    pub freed: Vec<KeyId>,
+    pub freed: Vec<Scope>,
     /// The current value of the logical clock: see [`since`](Self::since).
     logical_clock: Index,
 }
@@ -138,7 +130,7 @@ impl Claims {
         };
         for key in keys {
             self.by_key.remove(&(key, group, (since, claimant)));
-            self.freed.push(key);
+            self.freed.push((key, Some(group)));
         }
     }
 
@@ -146,6 +138,7 @@ impl Claims {
     pub(crate) fn remove_all(&mut self, is_selected: impl Fn(Id) -> bool) {
         let selected: Vec<Claimant> = self.others.keys().copied().filter(|(id, _)| is_selected(*id)).collect();
         selected.into_iter().for_each(|claimant| self.remove(claimant));
+        assert!(!self.others.is_empty() || self.by_key.is_empty(), "the index has only the keys of stored claims");
     }
 
     /// The other members' clients that wait for `key` with the consumer group `group`, the oldest first.
@@ -156,7 +149,7 @@ impl Claims {
 
     /// Records that an element of `key` is being left for `rival`, the oldest such client, or for nobody. The timeout
     /// restarts only when the rival changes.
-    pub(crate) fn note_yielding(&mut self, key: KeyId, rival: Option<Rival>, now: Time) {
+    pub(crate) fn note_yielding(&mut self, key: (KeyId, GroupId), rival: Option<Rival>, now: Time) {
         match rival {
             None => _ = self.yielding.remove(&key),
             Some(rival) if self.yielding.get(&key).is_some_and(|(known, _)| *known == rival) => {}
@@ -168,7 +161,7 @@ impl Claims {
     /// member on the key.
     pub(crate) fn drop_overdue(&mut self, now: Time) {
         let overdue = Vec::from_iter(self.yielding.extract_if(.., |_, (_, at)| *at <= now));
-        for (key, ((_, late), _)) in overdue {
+        for ((key, _), ((_, late), _)) in overdue {
             if self.others.contains_key(&late) {
                 let on_key = self.by_key.range((key, 0, OLDEST)..).take_while(|entry| entry.0 == key);
                 let selected = on_key.map(|(.., (_, claimant))| *claimant).filter(|(member, _)| *member == late.0);

@@ -5,18 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::redis::keyspace::waiting::KeyId;
+use crate::redis::keyspace::waiting::{GroupId, KeyId};
 
-/// At most one timer for each key.
+/// At most one timer for each key and consumer group.
 #[derive(Debug, Default)]
 pub(super) struct IdleTimers {
-    by_key: BTreeMap<KeyId, u64>,
-    by_time: BTreeSet<(u64, KeyId)>,
+    by_key: BTreeMap<(KeyId, GroupId), u64>,
+    by_time: BTreeSet<(u64, (KeyId, GroupId))>,
 }
 
 impl IdleTimers {
     /// Sets, moves or removes the timer of `key`.
-    pub(super) fn set(&mut self, key: KeyId, due_ms: Option<u64>) {
+    pub(super) fn set(&mut self, key: (KeyId, GroupId), due_ms: Option<u64>) {
         if let Some(old_ms) = self.by_key.remove(&key) {
             self.by_time.remove(&(old_ms, key));
         }
@@ -24,6 +24,7 @@ impl IdleTimers {
             self.by_key.insert(key, due_ms);
             self.by_time.insert((due_ms, key));
         }
+        assert_eq!(self.by_key.len(), self.by_time.len(), "each timer is in both indexes");
     }
 
     pub(super) fn next_ms(&self) -> Option<u64> {
@@ -31,7 +32,7 @@ impl IdleTimers {
     }
 
     /// Removes a timer that is due, and returns its key.
-    pub(super) fn take_due(&mut self, now_ms: u64) -> Option<KeyId> {
+    pub(super) fn take_due(&mut self, now_ms: u64) -> Option<(KeyId, GroupId)> {
         let (_, key) = *self.by_time.first().filter(|(due_ms, _)| *due_ms <= now_ms)?;
         self.set(key, None);
         Some(key)

@@ -17,9 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::claims::{GroupId, group_id};
 use super::request::{ConnectionId, Submitted};
-use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
+use crate::redis::keyspace::waiting::{BlockingRequest, GroupId, KeyId, Scope, group_id};
 use crate::redis::{Error, Group, Keyspace, Kind, Spec, unpack};
 use leasekv::consensus::{Index, Time};
 
@@ -94,9 +93,10 @@ impl State {
 /// Names one of the queues at a key. The waiters in one queue compete for the same elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Queue {
+    /// This comes first, so that the queues of a consumer group are adjacent.
+    pub(super) consumer_group: GroupId,
     /// The type of value that the waiters need, given as the command group: list, sorted set or stream.
     pub(super) kind: Group,
-    pub(super) consumer_group: GroupId,
     /// Whether the waiters consume the data. `false` for `XREAD`.
     pub(super) pops: bool,
     /// An `XREADGROUP … CLAIM` is in two queues at each key: with all pops of its group for new entries, and with those
@@ -151,6 +151,11 @@ pub(super) struct Supply {
 impl Waiter {
     fn deadline(&self) -> Time {
         if self.wait.timeout.is_zero() { Time::NEVER } else { self.request.arrived_at + self.wait.timeout }
+    }
+
+    /// The waiter's keys, each with its consumer group. It does not compete with the waiters of other groups.
+    pub(super) fn scopes(&self) -> impl Iterator<Item = Scope> {
+        self.wait.keys.iter().map(|key| (*key, Some(self.queue.consumer_group)))
     }
 
     fn slots(&self, position: Position) -> impl Iterator<Item = QueueSlot> {
@@ -229,10 +234,14 @@ impl Waiters {
         let waiter = self.all.get_mut(&position).expect("the waiter exists");
         let old = std::mem::replace(&mut waiter.state, new);
         assert!(old.may_become(new), "a waiter cannot go from {old:?} to {new:?}");
+        assert!(
+            waiter.queue.pops || matches!(new, State::Arrived | State::Queued { .. } | State::Woken),
+            "a reader is {new:?}"
+        );
         if old.is_queued() != new.is_queued() {
             waiter.slots(position).for_each(|slot| include(&mut self.queued, slot, new.is_queued()));
             let count = if waiter.queue.pops { &mut self.queued_pops } else { &mut self.queued_readers };
-            *count = if new.is_queued() { *count + 1 } else { *count - 1 };
+            *count = if new.is_queued() { *count + 1 } else { count.strict_sub(1) };
         }
         if old.is_making_way() != new.is_making_way() {
             waiter.slots(position).for_each(|slot| include(&mut self.making_way, slot, new.is_making_way()));
@@ -257,7 +266,9 @@ impl Waiters {
         let state = self[position].state;
         self.set_state(position, State::Arrived);
         let waiter = self.all.remove(&position).expect("the waiter exists");
-        self.by_connection.remove(&waiter.request.connection);
+        assert_eq!(self.by_connection.remove(&waiter.request.connection), Some(position));
+        let is_indexed = self.queued.len() + self.making_way.len() + self.by_deadline.len() + self.reserving.len() > 0;
+        assert!(!(self.all.is_empty() && is_indexed), "the indexes have only present waiters");
         Waiter { state, ..*waiter }
     }
 }
@@ -294,10 +305,12 @@ impl Waiters {
         self.queued.iter().map(|(key, ..)| *key)
     }
 
-    /// The queues at `key` that are not empty.
-    pub(super) fn queues(&self, key: KeyId) -> impl Iterator<Item = Queue> {
+    /// The queues in a scope that are not empty.
+    pub(super) fn queues(&self, (key, group): Scope) -> impl Iterator<Item = Queue> {
         let first_from = move |start| self.queued.range(start..).next().filter(|slot| slot.0 == key).map(|slot| slot.1);
-        std::iter::successors(first_from((key, Queue::FIRST, 0)), move |queue| first_from((key, *queue, Position::MAX)))
+        let first = first_from((key, Queue { consumer_group: group.unwrap_or(0), ..Queue::FIRST }, 0));
+        std::iter::successors(first, move |queue| first_from((key, *queue, Position::MAX)))
+            .take_while(move |queue| group.is_none_or(|it| it == queue.consumer_group))
     }
 
     pub(super) fn queued(&self, key: KeyId, queue: Queue) -> impl Iterator<Item = Position> {

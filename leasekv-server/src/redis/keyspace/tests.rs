@@ -201,7 +201,7 @@ fn a_key_takes_its_expiry_time_to_another_database_and_wakes_clients_there() {
     for line in ["rpush a 1", "pexpire a 10", "copy a b db 1", "move a 2", "#1 sort b store c"] {
         assert_eq!(run(&mut keyspace, line), ":1", "{line}");
     }
-    let changed: Vec<_> = keyspace.changed_keys().flatten().collect();
+    let changed: Vec<_> = keyspace.changed_keys().flatten().map(|(key, _)| key).collect();
     let hash = |key| keyspace.replicated.databases.get(0).hash(key);
     assert_eq!(changed, [(0, hash(b"a")), (1, hash(b"b")), (1, hash(b"c")), (2, hash(b"a"))]);
     let lines = ["pttl a", "#1 pttl b", "#1 pttl c", "#2 pttl a"];

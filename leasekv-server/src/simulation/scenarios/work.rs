@@ -156,6 +156,40 @@ fn thousands_of_seeds_with_the_oracle_of_work() {
     assert_proportional(seeds_from_env().unwrap_or(0..10_000));
 }
 
+/// Each of `size` consumer groups has a worker that is blocked in `take`. It gets an entry, sends `then`, and blocks again.
+fn many_groups(world: &mut World, size: usize, take: &str, then: &str) {
+    let (producer, reader) = (world.connect_standalone(0), world.connect_standalone(1));
+    world.send(reader, "XREAD BLOCK 0 STREAMS events 9-9");
+    let workers = Vec::from_iter((0..size).map(|number| world.connect_standalone(number % 3)));
+    let send_in_turn = |world: &mut World, lines: [&str; 2]| {
+        for (number, worker) in workers.iter().enumerate() {
+            lines.iter().for_each(|line| world.send(*worker, &numbered(line, number)));
+            world.run_for(SECOND / 500);
+        }
+        world.run_for(SECOND / 50);
+    };
+    send_in_turn(world, ["XGROUP CREATE events group# $ MKSTREAM", take]);
+    world.send(producer, "XADD events 1-1 job 1");
+    world.await_replies(2 * size + 1);
+    send_in_turn(world, [then, take]);
+    world.send(producer, "XADD events 2-1 job 2");
+    world.await_replies(4 * size + 2);
+}
+
+#[test]
+fn a_request_of_one_consumer_group_costs_the_same_however_many_others_are_blocked() {
+    let take = "XREADGROUP GROUP group# worker BLOCK 0 STREAMS events >";
+    for (take, then) in [
+        (take, "XACK events group# 1-1"),
+        (take, "XNACK events group# FAIL IDS 1 1-1"),
+        ("XREADGROUP GROUP group# worker BLOCK 0 CLAIM 60000 STREAMS events >", "XAUTOCLAIM events group# other 0 0"),
+    ] {
+        let [small, large] = [24, 96].map(|size| allocations(0, |world| many_groups(world, size, take, then)));
+        println!("{then}: {small} and {large} allocations");
+        assert!(large <= 4.5 * small, "{then}: {small} and {large} allocations");
+    }
+}
+
 #[test]
 fn workers_at_three_members_cost_about_as_much_as_at_one() {
     let [spread, together] = [&[0, 1, 2][..], &[0]].map(|members| {

@@ -34,10 +34,11 @@ impl Broadcasts {
         if self.clients.get_mut(prefix).is_some_and(|clients| clients.remove(&client) && clients.is_empty()) {
             self.clients.remove(prefix);
             let count = self.lengths.get_mut(&prefix.len()).expect("every prefix is counted");
-            *count -= 1;
+            *count = count.strict_sub(1);
             if *count == 0 {
                 self.lengths.remove(&prefix.len());
             }
+            debug_assert_eq!(self.lengths.values().sum::<usize>(), self.len(), "every prefix is counted once");
         }
     }
 

@@ -181,6 +181,7 @@ impl Tracking {
             None => _ = self.with_unknown_keys.remove(&connection),
         }
         if was_on != self.is_on() {
+            assert!(self.is_on() || self.broadcasts.len() + self.with_unknown_keys.len() == 0, "no client tracks keys");
             self.table = Table::default();
             keyspace.record_changes(self.is_on());
         }
@@ -259,6 +260,7 @@ impl Tracking {
 
     /// Call this before an outcome is applied, with the requests whose replies the trial has prepared.
     pub(crate) fn begin_outcome(&mut self, tried: Vec<TriedRequest>) {
+        debug_assert!(tried.is_sorted_by(|a, b| a.writes.end <= b.writes.start), "the requests are in the log's order");
         self.applied_bytes = (!tried.is_empty()).then_some(0);
         self.tried = tried.into();
     }
@@ -360,6 +362,10 @@ impl Tracking {
         replies: &mut Replies,
     ) -> Option<ActiveClient> {
         if self.modes.contains_key(&reader) {
+            debug_assert!(
+                self.tried.iter().all(|it| it.request.connection != reader),
+                "a blocked client has a tried request"
+            );
             self.process_changes(keyspace);
             self.pending
                 .extract_if(.., |(to, _)| *to == reader)

@@ -60,13 +60,15 @@ impl Table {
         }
         readers.insert(readers.partition_point(|it| *it < reader), reader);
         self.items += readers.len();
+        debug_assert!(readers.is_sorted_by(|a, b| a < b), "each reader is listed once, in order");
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<(Key, Readers)> {
         let (key, (serial, readers)) = self.by_name.remove_entry(key)?;
         self.by_serial.remove(&serial);
-        self.items -= readers.len();
-        self.name_bytes -= key.len();
+        self.items = self.items.strict_sub(readers.len());
+        self.name_bytes = self.name_bytes.strict_sub(key.len());
+        assert!(self.by_serial.len() == self.len() && self.len() <= self.items, "each key has a serial and a reader");
         Some((key, readers))
     }
 

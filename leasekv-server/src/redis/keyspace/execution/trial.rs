@@ -25,7 +25,7 @@ use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::savepoint::Savepoint;
 use super::scripts::{Host, Program, run_program};
 use super::transactions;
-use super::waiting::{KeyId, may_end_waits};
+use super::waiting::{Scope, may_end_waits};
 use crate::redis::channels::ChannelKind;
 use crate::redis::class::Class;
 use crate::redis::database::{split_prefix, with_prefix};
@@ -202,7 +202,7 @@ impl Trial<'_> {
 
     /// Passes the [keys that have changed](Keyspace::changed_keys) since the last call to `take`, if any of the writes
     /// [may have ended a wait](may_end_waits).
-    pub(crate) fn take_changed_keys(&mut self, take: impl FnOnce(&mut dyn Iterator<Item = Option<KeyId>>)) {
+    pub(crate) fn take_changed_keys(&mut self, take: impl FnOnce(&mut dyn Iterator<Item = Option<Scope>>)) {
         if std::mem::take(&mut self.may_end_waits) {
             take(&mut self.keyspace.changed_keys());
         }

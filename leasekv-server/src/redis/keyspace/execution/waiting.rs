@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use siphasher::sip::SipHasher13;
+
 use super::dispatch::run_or_reply_error;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
@@ -21,6 +23,14 @@ use crate::redis::types::{List, SortedSet, Stream};
 
 /// A key's database number and hash.
 pub type KeyId = (usize, u64);
+/// The hash of a consumer group's name. Requests other than `XREADGROUP` count as a group with the empty name.
+pub(crate) type GroupId = u64;
+/// The blocked requests that a change concerns: those of one consumer group at a key, or with `None`, all at that key.
+pub(crate) type Scope = (KeyId, Option<GroupId>);
+
+pub(crate) fn group_id(name: &[u8]) -> GroupId {
+    SipHasher13::new().hash(name)
+}
 
 /// A blocking request that waits for data.
 #[derive(Debug)]
@@ -266,11 +276,10 @@ impl Keyspace {
 
     /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
     /// `FLUSHDB`.
-    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
-        self.replicated
-            .databases
-            .all()
-            .flat_map(|(database, items)| items.activity.changed.iter().map(move |hash| Some((database, (*hash)?))))
+    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = Option<Scope>> {
+        self.replicated.databases.all().flat_map(|(database, items)| {
+            items.activity.changed.iter().map(move |it| it.map(|(hash, group)| ((database, hash), group)))
+        })
     }
 }
 

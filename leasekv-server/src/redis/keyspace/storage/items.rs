@@ -17,6 +17,7 @@ use super::journal::{Journal, MAX_PATCHES, OldPart, Patch};
 use super::watched::Watched;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::observing::{Change, Changes};
+use crate::redis::keyspace::waiting::{GroupId, group_id};
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::specs::Group;
 use crate::redis::statistics::Counter;
@@ -64,9 +65,11 @@ pub(crate) struct Items {
 /// What this member notes while commands run on a database. Snapshots do not hold it.
 #[derive(Debug, Default)]
 pub(in crate::redis::keyspace) struct Activity {
-    /// The hashes of the keys whose collections were changed by the current log entry; `None` stands for all keys. Used
-    /// to wake clients that are blocked in a command such as BLPOP.
-    pub(in crate::redis::keyspace) changed: Vec<Option<u64>>,
+    /// The hashes of the keys whose collections were changed by the current log entry, each with a consumer group if only
+    /// that has changed. `None` stands for all keys. Used to wake clients that are blocked in a command such as BLPOP.
+    pub(in crate::redis::keyspace) changed: Vec<Option<(u64, Option<GroupId>)>>,
+    /// The consumer group that [`Items::edit_group`] is changing.
+    group: Option<GroupId>,
     /// The lists and sorted sets that have expired in the current log entry: the hash of each key, the group of its
     /// commands, and the number of its elements.
     pub(in crate::redis::keyspace) expired_queues: Vec<(u64, Group, usize)>,
@@ -219,7 +222,7 @@ impl Items {
         self.record(position.hash());
         self.watched.note_change(position.hash());
         self.report(|_| Some(Change::Written(item.key().into())));
-        self.note_collection(item.collection().is_some(), position);
+        self.note_collection(item.collection().is_some(), position, None);
         self.size = self.size + item.size();
         let times = Expiries::times(&item);
         self.trie.insert(position, item);
@@ -272,7 +275,7 @@ impl Items {
         self.size = self.size - size + new_size;
         self.activity.shrinks += u64::from(new_size.nominal < size.nominal);
         let (times, is_collection) = (Expiries::times(item), item.collection().is_some());
-        self.note_collection(was_collection || is_collection, position);
+        self.note_collection(was_collection || is_collection, position, self.activity.group);
         self.expiries.update(&self.trie, position.hash(), old_times, times);
         result
     }
@@ -294,7 +297,7 @@ impl Items {
             self.drop_needless_record(position.hash());
             self.activity.shrinks += 1;
             self.size = self.size - item.size();
-            self.note_collection(item.collection().is_some(), &position);
+            self.note_collection(item.collection().is_some(), &position, None);
             self.expiries.update(&self.trie, position.hash(), Expiries::times(&item), [None; 2]);
             item
         })
@@ -352,10 +355,10 @@ impl Items {
         self.activity.changed.push(None);
     }
 
-    fn note_collection(&mut self, is_collection: bool, position: &Position) {
-        if is_collection && self.activity.changed.last() != Some(&Some(position.hash())) {
+    fn note_collection(&mut self, is_collection: bool, position: &Position, group: Option<GroupId>) {
+        if is_collection && self.activity.changed.last() != Some(&Some((position.hash(), group))) {
             match self.activity.changed.len() < MAX_CHANGED {
-                true => self.activity.changed.push(Some(position.hash())),
+                true => self.activity.changed.push(Some((position.hash(), group))),
                 false => self.note_all_changed(),
             }
         }
@@ -513,6 +516,19 @@ impl Items {
         change: impl FnOnce(&mut T) -> Result<usize, Error>,
     ) -> Result<usize, Error> {
         self.edit_recording(key, event, |items, position| items.record(position.hash()), change)
+    }
+
+    /// Like [`edit`](Self::edit), for a `change` that only touches one consumer group of a stream.
+    pub(in crate::redis::keyspace) fn edit_group(
+        &mut self,
+        [key, group]: [&[u8]; 2],
+        event: &'static str,
+        change: impl FnOnce(&mut Stream) -> Result<usize, Error>,
+    ) -> Result<usize, Error> {
+        self.activity.group = Some(group_id(group));
+        let result = self.edit(key, event, change);
+        self.activity.group = None;
+        result
     }
 
     /// Like [`edit`](Self::edit), for a `change` that only touches the fields `names` of a hash. Those of them that are

@@ -2,7 +2,7 @@
 
 use super::reading::PENDING_MEMORY_BYTES;
 use super::{
-    bound, edit_consumer, edit_groups, find_group, id, ids, long_names_check, named_group, write_all, write_entry,
+    bound, edit_consumer, edit_group, find_group, id, ids, long_names_check, named_group, write_all, write_entry,
     write_id,
 };
 use crate::redis::errors::Error;
@@ -50,7 +50,7 @@ fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> C
     }
     let (is_new, has_turns) = (items.get(args[2]).is_none(), items.clock.log_version().has_options_of_8());
     let event = if creates { "xgroup-create" } else { "xgroup-setid" };
-    items.edit(args[2], event, |stream: &mut Stream| {
+    items.edit_group([args[2], args[3]], event, |stream| {
         if !creates {
             named_group(stream, args)?;
         }
@@ -80,7 +80,7 @@ pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> C
     if exists {
         items.notify(Class::Stream, "xgroup-destroy", args[2]);
     }
-    edit_groups(items, args[2], |stream| {
+    edit_group(items, [args[2], args[3]], |stream| {
         stream.remove_group(args[3]);
         Ok(())
     })
@@ -107,7 +107,7 @@ pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
 }
 
 pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-    edit_groups(items, args[1], |stream| {
+    edit_group(items, [args[1], args[2]], |stream| {
         reply.count(match stream.group(args[2]).map(|group| group.name.clone()) {
             Some(group) => stream.pending.edit(&group).remove_all(&ids(&args[3..])?, |_| {}),
             None => 0,
@@ -143,7 +143,7 @@ pub(crate) fn xnack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Com
     require(!words.is_empty(), "ERR syntax error, expected IDS keyword")?;
     let ids = ids(words)?;
     reply.check_room(if is_forced { ids.len() * PENDING_MEMORY_BYTES } else { 0 })?;
-    edit_groups(items, args[1], |stream| {
+    edit_group(items, [args[1], args[2]], |stream| {
         let (mut pending, mut counts, mut released) = (stream.pending.edit(&group), Vec::new(), 0);
         // Replacing them one by one would compare the names of their consumers for each.
         pending.remove_all(&ids, |old| counts.push(old.map(|it| it.deliveries)));

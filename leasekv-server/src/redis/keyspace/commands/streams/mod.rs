@@ -79,20 +79,24 @@ fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Erro
         .ok_or_else(|| Error::from_template("NOGROUP No such consumer group '%' for key name '%'", &[args[3], args[2]]))
 }
 
-/// Changes the consumer groups of an existing stream. As in Redis, this does not abort transactions that watch the key.
-fn edit_groups(items: &mut Items, key: &[u8], change: impl FnOnce(&mut Stream) -> CommandResult) -> CommandResult {
-    items.edit(key, "", |stream| change(stream).map(|()| 0))?;
+/// Changes a consumer group of an existing stream. As in Redis, this does not abort transactions that watch the key.
+fn edit_group(
+    items: &mut Items,
+    names: [&[u8]; 2],
+    change: impl FnOnce(&mut Stream) -> CommandResult,
+) -> CommandResult {
+    items.edit_group(names, "", |stream| change(stream).map(|()| 0))?;
     Ok(())
 }
 
-/// Like [`edit_groups`], for a change that may create or delete this consumer.
+/// Like [`edit_group`], for a change that may create or delete this consumer.
 fn edit_consumer(
     items: &mut Items,
     [key, group, consumer]: [&[u8]; 3],
     change: impl FnOnce(&mut Stream) -> CommandResult,
 ) -> CommandResult {
     let (is_wanted, mut event) = (items.event_setting.wants(Class::Stream), None);
-    let result = edit_groups(items, key, |stream| {
+    let result = edit_group(items, [key, group], |stream| {
         let exists = |stream: &Stream| is_wanted && stream.consumer(group, consumer).is_some();
         let existed = exists(stream);
         let result = change(stream);
