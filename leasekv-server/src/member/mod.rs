@@ -61,8 +61,6 @@ pub(crate) use self::log::{Checkpoint, LeaderTime, batch, run_without_replies};
 pub(crate) use clients::{ClientRoom, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES, WINDOW_US};
 pub use clients::{ConnectionId, Outgoing, Request};
 pub(crate) use clients::{NOBODY_DIRECT, Port, Viewers, may_wait, tracking};
-#[cfg(test)]
-pub(crate) use cluster::PACES_ONLY_IDLE_DISKS;
 pub(crate) use cluster::goal;
 pub use options::Options;
 pub(crate) use peers::Peers;

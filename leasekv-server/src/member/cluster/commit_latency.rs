@@ -74,10 +74,6 @@ impl CommitLatency {
     /// covers all those requests. The interval does not depend on the state of any single disk, so one slow disk cannot
     /// hold back the others.
     pub(super) fn next_entry_at(&self, consensus: &Consensus<Batch>) -> Option<Time> {
-        #[cfg(test)]
-        if PACES_ONLY_IDLE_DISKS.get() {
-            return tests::next_entry_on_idle_disk(self.commit_time, consensus);
-        }
         let (log, interval) = (consensus.log(), (self.commit_time / ENTRIES_PER_COMMIT).max(MIN_ENTRY_INTERVAL));
         Some(log.held_since(log.last_index()).filter(|_| self.commit_time > QUICK_COMMIT)? + interval)
     }
@@ -97,22 +93,9 @@ impl CommitLatency {
 }
 
 #[cfg(test)]
-thread_local! {
-    /// Whether the leaders in this thread pace their entries as release 0.6.0 did. Tests compare the two rules.
-    pub(crate) static PACES_ONLY_IDLE_DISKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::member::tests::machines::upgraded_cluster;
-
-    pub(super) fn next_entry_on_idle_disk(commit_time: Duration, consensus: &Consensus<Batch>) -> Option<Time> {
-        let interval = (commit_time / 8).max(2 * consensus.sync_time()).max(Duration::from_millis(1));
-        let (log, last) = (consensus.log(), consensus.log().last_index());
-        let is_paced = 2 * interval < commit_time && log.durable_index() == last && last.0 < log.commit_index().0 + 8;
-        Some(log.held_since(last).filter(|_| is_paced)? + interval)
-    }
 
     #[test]
     fn the_lease_grows_with_the_commit_time_and_shrinks_later() {

@@ -14,8 +14,6 @@ pub(crate) mod goal;
 mod handover;
 mod lost_leader;
 
-#[cfg(test)]
-pub(crate) use commit_latency::PACES_ONLY_IDLE_DISKS;
 pub(super) use configuring::Configurator;
 pub(super) use handover::{Succession, commit_wait, successors_despite_backlog};
 pub(super) use lost_leader::LostLeader;

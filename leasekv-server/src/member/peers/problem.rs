@@ -8,9 +8,6 @@ use leasekv::id::Id;
 /// The instructions for rejoining a server as a new member, without risking the only good copy of the data.
 pub(crate) const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`. With --members, a start without the directory is enough";
 
-/// The part of the message of [`Problem::Stranger`] that 0.11.0's `status` matches, so it must not change.
-const OF_ANOTHER_CLUSTER: &str = "belongs to another cluster";
-
 /// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Problem {
@@ -43,7 +40,7 @@ impl fmt::Display for Problem {
             }
             Problem::Refused(id, Refusal::Stranger) | Problem::Stranger(id) => write!(
                 f,
-                "the server that runs as member {id} {OF_ANOTHER_CLUSTER} with the same member IDs. Check the addresses, \
+                "the server that runs as member {id} belongs to another cluster with the same member IDs. Check the addresses, \
                  and keep the directories of both until you know which one has your data. If this one has it, and most members have \
                  lost theirs, stop all members and run `leasekv-server member recover` here"
             ),

@@ -22,9 +22,9 @@ const IN_2096: u64 = 4_000_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Release {
-    /// The last release with the previous disk format, to which `--hold-version` keeps the way back.
-    Earlier,
     Last,
+    /// The last release with `--hold-version`, which keeps a new cluster at log version 8.
+    LastHeld,
     /// The current build with `--hold-version`.
     Held,
     Current,
@@ -32,10 +32,6 @@ enum Release {
 
 fn last_release() -> PathBuf {
     program_of(COMMITS.split_whitespace().next_back().expect("a release"))
-}
-
-fn earlier_release() -> PathBuf {
-    program_of(COMMITS.lines().find_map(|line| line.strip_prefix("0.11.0 ")).expect("a release"))
 }
 
 /// Returns the path of a release's server: the one in a variable such as `LEASEKV_RELEASE_5bad83a9`, or else one that is
@@ -77,7 +73,7 @@ fn program_of(commit: &str) -> PathBuf {
 /// Selects the program for the servers that are started from now on.
 fn select(cluster: &mut Cluster, release: Release) {
     cluster.set_shell_prelude(&match release {
-        Release::Earlier => format!("shift; set -- '{}' \"$@\"; ", earlier_release().display()),
+        Release::LastHeld => format!("shift; set -- '{}' \"$@\" --hold-version; ", last_release().display()),
         Release::Last => format!("shift; set -- '{}' \"$@\"; ", last_release().display()),
         Release::Held => "set -- \"$@\" --hold-version; ".to_owned(),
         Release::Current => String::new(),
@@ -176,8 +172,8 @@ fn a_rolling_upgrade_a_downgrade_and_another_upgrade_lose_nothing() {
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_held_upgrade_a_downgrade_and_the_format_upgrade_lose_nothing() {
-    under_scripts_and_transactions(found([Release::Earlier; 3]), |cluster| {
-        for release in [Release::Held, Release::Earlier, Release::Current] {
+    under_scripts_and_transactions(found([Release::LastHeld; 3]), |cluster| {
+        for release in [Release::Held, Release::LastHeld, Release::Current] {
             for position in 0..3 {
                 assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [9; 3]);
                 restart_on(cluster, position, release);
@@ -185,24 +181,7 @@ fn a_held_upgrade_a_downgrade_and_the_format_upgrade_lose_nothing() {
             }
         }
         (0..3).for_each(|position| cluster.await_latest_format(position));
-        assert_earlier_release_refuses(cluster, 1);
     });
-}
-
-/// Checks that the earlier release names the format of an upgraded directory and leaves it alone. Then starts the member again.
-fn assert_earlier_release_refuses(cluster: &mut Cluster, position: usize) {
-    assert!(cluster.terminate(position).success());
-    let without_lock = |cluster: &Cluster| {
-        Vec::from_iter(cluster.files(position).into_iter().filter(|(path, _)| !path.ends_with("lock")))
-    };
-    let before = without_lock(cluster);
-    select(cluster, Release::Earlier);
-    cluster.spawn(position, &[]);
-    assert!(!cluster.await_exit(position).success());
-    cluster.await_log(position, "format 10, but format 9");
-    assert!(without_lock(cluster) == before);
-    select(cluster, Release::Current);
-    cluster.restart(position);
 }
 
 /// Overwrites a large value until a single server has made a new snapshot.
@@ -220,12 +199,12 @@ fn cause_snapshot(server: &Cluster) {
 
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn a_single_server_goes_back_while_it_is_held_and_later_by_a_backup() {
+fn a_held_single_server_goes_back_and_forth_and_upgrades_its_format_later() {
     let mut server = Cluster::launch(1, &[STANDALONE, "--hold-version"], None);
     let random = &mut StdRng::seed_from_u64(1);
     server.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
     // The option stays during the downgrade, as in the manual.
-    for (round, release) in (1..).zip([Release::Earlier, Release::Current, Release::Earlier, Release::Current]) {
+    for (round, release) in (1..).zip([Release::Last, Release::Current, Release::Last, Release::Current]) {
         let scale = Scale { keys: 50, members: 50 };
         let mut lines = Vec::from_iter((0..2_000).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)));
         lines.extend(REDIS_8_REQUESTS.map(|line| format!("ONCE {} {line}", random.random::<u64>())));
@@ -240,14 +219,6 @@ fn a_single_server_goes_back_while_it_is_held_and_later_by_a_backup() {
     restart_on(&mut server, 0, Release::Current);
     let replies = pipeline(&mut server.standalone_client(0), &REDIS_8_REQUESTS.map(str::to_owned));
     assert!(!replies.iter().any(|it| matches!(it, Value::Error(_))), "{replies:?}");
-    assert_earlier_release_refuses(&mut server, 0);
-
-    let (backup, _) = dump(PROGRAM, &format!("--at {}", server.address(0)));
-    let old = found([Release::Earlier; 3]);
-    run_with_input(earlier_release(), &format!("import - --at {}", old.running_addresses()), &backup, 0);
-    for read in [&["DBSIZE"][..], &["MGET", "k", "n", "rounds"], &["XRANGE", "x", "-", "+"], &["XPENDING", "x", "g"]] {
-        assert_eq!(old.submit_with_retries(read), server.submit_with_retries(read), "{read:?}");
-    }
 }
 
 #[test]
@@ -296,29 +267,6 @@ fn the_tools_of_each_release_work_with_the_servers_of_the_other() {
     }
 }
 
-#[test]
-#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn a_member_of_a_held_cluster_turns_clients_away_until_it_leads() {
-    let mut cluster = Cluster::unpacked("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[STANDALONE]);
-    select(&mut cluster, Release::Earlier);
-    (1..3).for_each(|position| cluster.spawn(position, &["--hold-version"]));
-    cluster.submit_with_retries(&["SET", "held", "1"]);
-    select(&mut cluster, Release::Current);
-    cluster.restart(0);
-    cluster.await_log(0, "an earlier release leads");
-    let mut reader = cluster.client(0);
-    reader.submit(&["READONLY"]);
-    assert!(matches!(reader.submit(&["GET", "held"]), Value::Error(text) if text.starts_with("LOADING")));
-    // An open port would pass a balancer's check, and then let the clients wait.
-    std::thread::sleep(std::time::Duration::from_secs(2));
-    assert!(!cluster.log(0).contains("applications can connect"));
-
-    cluster.run_member("transfer 1");
-    cluster.await_log(0, "applications can connect");
-    (0..2).for_each(|position| cluster.assert_has_switched(position));
-    cluster.run_member("verify");
-}
-
 /// Runs `update` while clients write, and checks that each of their writes has taken effect as promised.
 fn under_scripts_and_transactions(mut cluster: Cluster, update: impl Fn(&mut Cluster)) {
     let (addresses, is_over) = (&cluster.addresses(), &AtomicBool::new(false));
@@ -360,13 +308,12 @@ fn members_of_both_releases_stay_equal_under_random_commands() {
 
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn members_stay_equal_and_refuse_new_commands_beside_the_earlier_release() {
-    let mut cluster = found([Release::Earlier; 3]);
+fn members_stay_equal_and_refuse_new_commands_beside_a_held_member_of_the_last_release() {
+    let mut cluster = found([Release::LastHeld; 3]);
     let random = &mut StdRng::seed_from_u64(1);
     for leader in [0, 1, 0, 2] {
         restart_on(&mut cluster, 0, Release::Current);
         cluster.run_member(&format!("transfer {}", leader + 1));
-        // A member of the earlier release passes on the options that it lacks, and logs them if it leads.
         cluster.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
         for (position, line) in (0..3).flat_map(|position| REDIS_8_REQUESTS.map(|line| (position, line))) {
             let lines = [line.to_owned(), format!("ONCE {} {line}", random.random::<u64>())];

@@ -357,7 +357,7 @@ pub(super) fn listed(node: &Node) -> impl Iterator<Item = ListedMember<'_>> {
     })
 }
 
-/// Builds the table that `member list` prints. 0.11.0's `status` parses it.
+/// Builds the table that `member list` prints.
 fn list(node: &Node) -> String {
     let member = &node.member;
     let width = listed(node).map(|it| it.address.len()).fold(7, usize::max);
