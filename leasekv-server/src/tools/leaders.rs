@@ -7,7 +7,7 @@
 
 use crate::member::peers::split_brain::STOPPED_REPLY;
 use crate::server::config::settings::Settings;
-use crate::server::outbound::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey, warn};
+use crate::server::outbound::remote::{ErrorReply, RequestError, SURVEY_TIMEOUT, Server, survey, warn};
 
 /// A leader that has just answered a linearizable read.
 struct Leader {
@@ -67,9 +67,9 @@ fn find_leader(address: &str, settings: &Settings) -> Option<Leader> {
         let mut server = Server::resolve_and_connect(address, settings, SURVEY_TIMEOUT)?;
         server.request(&["DBSIZE"]).and_then(|_| server.request(&["CLUSTER", "NODES"]))
     };
-    let nodes = read_at(address).or_else(|error| match ErrorReply::parse(&error.to_string()) {
-        ErrorReply::Moved(leader) => read_at(leader),
-        _ if error.to_string() == STOPPED_REPLY => {
+    let nodes = read_at(address).or_else(|error| match &error {
+        RequestError::Reply(reply) if let ErrorReply::Moved(leader) = ErrorReply::parse(reply) => read_at(leader),
+        RequestError::Reply(reply) if reply == STOPPED_REPLY => {
             warn(&format!(
                 "the server at {address} has stopped serving, to prevent a split brain. Its keys are left out, and may be the \
                  ones that you need: see `leasekv-server status`"

@@ -436,11 +436,8 @@ fn create<F: Files>(access: &mut Access<F>, listing: &Listing, owner: DirectoryO
             _ => false,
         };
     if !is_new {
-        return Err(OpenError::Damaged(Damage {
-            path: access.display_path(names::HEADER),
-            offset: 0,
-            found: "the file is missing, but the directory has a log or snapshots".to_owned(),
-        }));
+        let found = "the file is missing, but the directory has a log or snapshots".to_owned();
+        return Err(Damage::new(access.display_path(names::HEADER), 0, found).into());
     }
     let leftovers = (listing.temporary.iter().cloned()).chain(listing.segments.first().map(|_| name.clone()));
     for name in leftovers {

@@ -11,21 +11,19 @@ pub struct Damage {
     pub offset: u64,
     /// A description of the file's contents at this offset.
     pub found: String,
+    /// Whether the directory is whole without the old segments that `found` names.
+    pub is_obsolete: bool,
 }
 
-/// Ends the description of damage that does not affect the stored state.
-pub(super) const OBSOLETE: &str = "which the snapshot covers";
-
 impl Damage {
-    /// Whether the directory is whole without the old segments that `found` names.
-    pub fn is_obsolete(&self) -> bool {
-        self.found.ends_with(OBSOLETE)
+    pub(super) fn new(path: String, offset: usize, found: String) -> Damage {
+        Damage { path, offset: offset as u64, found, is_obsolete: false }
     }
 }
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Damage { path, offset, found } = self;
+        let Damage { path, offset, found, .. } = self;
         write!(f, "{path}, byte {offset}: {found}")
     }
 }
@@ -60,6 +58,7 @@ pub enum OpenError {
         operation: &'static str,
         /// The path of the file or directory.
         path: String,
+        kind: ErrorKind,
         /// The file system's error message.
         message: String,
     },
@@ -83,7 +82,7 @@ impl fmt::Display for OpenError {
             OpenError::InUse { path } => {
                 write!(f, "{path}: another process uses this directory; stop it, or use another directory")
             }
-            OpenError::Io { operation, path, message } => {
+            OpenError::Io { operation, path, message, .. } => {
                 write!(f, "{path}: cannot {operation}: {message}")
             }
             OpenError::Foreign { path, what, found, expected } => {
@@ -93,7 +92,7 @@ impl fmt::Display for OpenError {
                     "{path}: the directory was written for {what} {found}, but {what} {expected} is expected; {advice}"
                 )
             }
-            OpenError::Damaged(damage) if damage.is_obsolete() => {
+            OpenError::Damaged(damage) if damage.is_obsolete => {
                 write!(f, "{damage}. A copy in two passes can leave such files: move them away, and start again")
             }
             OpenError::Damaged(damage) => write!(
@@ -115,8 +114,8 @@ impl From<Damage> for OpenError {
 
 impl From<Failure> for OpenError {
     fn from(failure: Failure) -> OpenError {
-        let Failure { operation, path, message, .. } = failure;
-        OpenError::Io { operation, path, message }
+        let Failure { operation, path, kind, message } = failure;
+        OpenError::Io { operation, path, kind, message }
     }
 }
 

@@ -89,7 +89,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let (format, title) = found.ok_or_else(|| title_error(path.clone(), &bytes))?;
     // Report every error at the offset of the format version. The rest of the file is validated against that version,
     // so a corrupted version makes the rest look damaged too.
-    let damage = |found: String| OpenError::Damaged(Damage { path: path.clone(), offset: TITLE.len() as u64, found });
+    let damage = |found: String| OpenError::Damaged(Damage::new(path.clone(), TITLE.len(), found));
     let start = title.len();
     let frame = match frame::read(&bytes, FrameOwner::Header, start, Some(frame_number(format))) {
         Ok(Some(frame)) => frame,
@@ -122,10 +122,6 @@ fn title_error(path: String, bytes: &[u8]) -> OpenError {
         Some(version) if !(FIRST_FORMAT..=LATEST_FORMAT).contains(&version) => {
             OpenError::Foreign { path, what: "format", found: version.to_string(), expected: LATEST_FORMAT.to_string() }
         }
-        _ => OpenError::Damaged(Damage {
-            path,
-            offset: 0,
-            found: format!("the file does not begin with {TITLE:?} and a number"),
-        }),
+        _ => Damage::new(path, 0, format!("the file does not begin with {TITLE:?} and a number")).into(),
     }
 }

@@ -185,7 +185,7 @@ impl History {
             };
             // A frame that was written during the read can look damaged. So damage counts only when it is seen twice.
             if earlier_fault.replace(at) == Some(at) {
-                let damage = Damage { path: directory.join(&name).display().to_string(), offset: at as u64, found };
+                let damage = Damage::new(directory.join(&name).display().to_string(), at, found);
                 return visit(Logged::Flaw(&damage.to_string()));
             }
         }
@@ -253,7 +253,7 @@ fn read_log_from(path: &Path, index: u64) -> Option<u64> {
 fn described(error: OpenError) -> String {
     match error {
         OpenError::Damaged(damage) => damage.to_string(),
-        OpenError::Io { operation, path, message } => format!("{path}: cannot {operation}: {message}"),
+        OpenError::Io { operation, path, message, .. } => format!("{path}: cannot {operation}: {message}"),
         other => other.to_string(),
     }
 }

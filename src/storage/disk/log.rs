@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::access::Access;
-use super::errors::{Damage, OBSOLETE, OpenError, TornTail};
+use super::errors::{Damage, OpenError, TornTail};
 use super::files::Files;
 use super::frame::{self, Fault, Frame, FrameOwner};
 use super::item::{HardState, Item, Items};
@@ -73,7 +73,8 @@ pub(super) fn read<F: Files>(
     if let Err(OpenError::Damaged(damage)) = &mut result
         && let Some(files) = reader.obsolete_cause(numbers)
     {
-        damage.found += &format!(". The log is whole without {files}, {OBSOLETE}");
+        damage.found += &format!(". The log is whole without {files}, which the snapshot covers");
+        damage.is_obsolete = true;
     }
     let mut log = reader.log;
     log.last_index = log.last_index.max(bounds.snapshot_index);
@@ -310,6 +311,6 @@ impl<F: Files> Reader<'_, F> {
     }
 
     fn damage(&self, number: u64, offset: usize, found: String) -> Damage {
-        Damage { path: self.access.display_path(&names::segment(number)), offset: offset as u64, found }
+        Damage::new(self.access.display_path(&names::segment(number)), offset, found)
     }
 }

@@ -31,8 +31,8 @@ impl RealFiles {
     /// If another process uses the directory, or if it cannot be created or locked.
     pub fn lock(path: &Path) -> Result<RealFiles, OpenError> {
         let lock_path = path.join(names::LOCK).display().to_string();
-        let io_error = |operation: &'static str, shown_path: String| {
-            move |error: io::Error| OpenError::Io { operation, path: shown_path, message: error.to_string() }
+        let io_error = |operation: &'static str, path: String| {
+            move |error: io::Error| OpenError::Io { operation, path, kind: error.kind(), message: error.to_string() }
         };
         create_dir_durably(path).map_err(io_error("create the directory", path.display().to_string()))?;
         let file = create_for_owner(path, names::LOCK)

@@ -118,7 +118,7 @@ pub(super) fn read<F: Files>(access: &Access<F>, index: u64, visit: Visitor<'_>)
     let mut bytes = 0;
     for number in 1.. {
         let offset = reader.offset;
-        let damage = |found: String| Damage { path: access.display_path(&name), offset: offset as u64, found };
+        let damage = |found: String| Damage::new(access.display_path(&name), offset, found);
         let item = reader.next_item(index, number)?.map_err(damage)?;
         match (item, &meta) {
             (Item::Snapshot { index: its, term, extra }, None) if its == index => {

@@ -53,18 +53,15 @@ use leasekv::id::Id;
 /// How long a rejected server is assumed to be running after its last connection attempt. It retries every ten seconds.
 pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The error with which a stopped server refuses commands on keys. The tools match this text.
+/// The error with which a stopped server refuses commands on keys. The tools match this text: an error has no fields.
 pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
-/// Part of the message of a [`Stop`], which other servers read. A single server asks the other addresses in its
-/// `--members` for `INFO`. If a reply's `not_ready_reason` has this text, that server serves no clients, so the single
-/// server need not stop, unless only the other has keys.
-///
-/// The message of [`Stop::Rejected`] omits the text on purpose. The peer that has rejected the member is still running,
-/// so the member's cluster may still serve, and the single server must stop.
+/// The field of `INFO replication` that is 1 if a server's side of a split brain serves no clients. A single server that
+/// lists it in `--members` then need not stop, unless only the other has keys. [`Stop::Rejected`] does not count: the peer
+/// that has rejected the member is still running, so the member's cluster may still serve.
+pub(crate) const STOPPED_FIELD: &str = "split_brain_stop";
+/// Release 0.12.0 lacks [`STOPPED_FIELD`]. It writes and matches this text in `not_ready_reason` instead.
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
-/// The part of the message of [`Stop::ForgotPeer`] that 0.11.0's `status` matches.
-const REMEMBERS_ANOTHER: &str = "remembers another directory";
 /// The field of `INFO replication` that shows [`Evidence::unchecked`].
 pub(crate) const UNCHECKED_FIELD: &str = "split_brain_warning";
 
@@ -175,7 +172,7 @@ impl fmt::Display for Stop {
             Stop::ForgotPeer(id) => write!(
                 f,
                 "this server {HAS_STOPPED}: it has bootstrapped a new cluster, but member {id} has data, and \
-                 {REMEMBERS_ANOTHER} for it. Check that the volume is mounted. If the old directory is lost: stop this server, move this \
+                 remembers another directory for it. Check that the volume is mounted. If the old directory is lost: stop this server, move this \
                  directory aside, and start it with all voters in --members. If it was the only voter, promote its standby with \
                  `leasekv-server member recover` instead. To keep this server's new data, stop the former members"
             ),

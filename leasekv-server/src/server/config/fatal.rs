@@ -25,7 +25,7 @@ pub(crate) enum Cause {
     /// another server may start to answer.
     Transient,
     /// A possibly transient error: an I/O operation has failed on this file in the data directory.
-    File(PathBuf),
+    File(PathBuf, ErrorKind),
     /// The disk has failed while the server was running.
     Failed,
 }
@@ -76,9 +76,9 @@ impl From<OpenError> for Fatal {
     fn from(error: OpenError) -> Fatal {
         let cause = match &error {
             OpenError::InUse { .. } => Cause::Transient,
-            OpenError::Io { path, .. } => Cause::File(path.into()),
+            OpenError::Io { path, kind, .. } => Cause::File(path.into(), *kind),
             OpenError::Foreign { .. } => Cause::Permanent,
-            OpenError::Damaged(damage) if damage.is_obsolete() => Cause::Permanent,
+            OpenError::Damaged(damage) if damage.is_obsolete => Cause::Permanent,
             OpenError::Damaged(_) => Cause::Damaged,
         };
         Fatal { cause, text: error.to_string() }

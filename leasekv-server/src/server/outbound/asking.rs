@@ -38,8 +38,6 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of member addresses that are remembered for retries.
 pub(crate) const MAX_ADDRESSES: usize = 64;
-/// The prefix of the error message for a request that has timed out. The last reason for waiting follows it.
-pub(super) const TIMED_OUT: &str = "timed out, and it is safe to try again: ";
 
 /// Sends this learner's address to the cluster in `--join`, with a `MOVE` request. This is for a learner that has
 /// received nothing from the leader yet, possibly because it joined with a wrong address. The request runs on its own
@@ -119,6 +117,8 @@ pub(crate) struct ClusterClient<'s> {
     settings: &'s Settings,
     /// The deadline for the request, including all retries.
     until: Instant,
+    /// Begins the error at the deadline. The last reason for waiting follows it.
+    timed_out: &'static str,
     /// The connection errors that were already reported, so that each is reported only once.
     connection_errors: Reported,
     /// `Some` if the client gives up once TLS has failed at all addresses. The first successful request sets it to
@@ -133,9 +133,15 @@ impl<'s> ClusterClient<'s> {
             addresses: at.into(),
             settings,
             until,
+            timed_out: "timed out, and it is safe to try again: ",
             connection_errors: Reported::default(),
             tls_failures: None,
         }
+    }
+
+    /// Like [`for_server`](Self::for_server), for a caller that tries again by itself, and so reports no timeout.
+    pub(super) fn for_round(at: Vec<String>, settings: &'s Settings, time: Duration) -> ClusterClient<'s> {
+        ClusterClient { timed_out: "", ..ClusterClient::for_server(at, settings, Instant::now() + time) }
     }
 
     /// Like [`for_server`](Self::for_server), but fails at once if TLS fails at every address.
@@ -176,7 +182,7 @@ impl<'s> ClusterClient<'s> {
                 {
                     return Err(format!("the server at {address} cannot be reached: {problem}"));
                 }
-                Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
+                Err(RequestError::Connection(problem, _) | RequestError::Tls(problem)) => {
                     failures += 1;
                     let problem = format!("the server at {address} cannot be reached: {problem}");
                     if self.connection_errors.add(&problem) {
@@ -203,7 +209,7 @@ impl<'s> ClusterClient<'s> {
                 }
             }
             if Instant::now() >= self.until {
-                return Err(format!("{TIMED_OUT}{reason}"));
+                return Err(format!("{}{reason}", self.timed_out));
             }
             if failures == 0 && reported.0.elapsed() >= REPORT_INTERVAL && reported.1 != reason {
                 report(&reason);

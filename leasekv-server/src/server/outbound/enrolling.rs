@@ -32,10 +32,10 @@ use std::time::{Duration, Instant};
 
 use log::info;
 
-use super::asking::{ClusterClient, TIMED_OUT, TIMEOUT, explain_error};
-use super::remote::{ErrorReply, RequestError, Server};
-use super::resp::{NOT_RESP, TOO_LONG, info_field};
-use crate::member::peers::split_brain::HAS_STOPPED;
+use super::asking::{ClusterClient, TIMEOUT, explain_error};
+use super::remote::{Breakage, ErrorReply, RequestError, Server};
+use super::resp::info_field;
+use crate::member::peers::split_brain::{HAS_STOPPED, STOPPED_FIELD};
 use crate::redis::number::hex;
 use crate::redis::{Kind, Spec, find};
 use crate::server::config::fatal::Fatal;
@@ -162,9 +162,8 @@ fn round(
         return Ok(owner);
     }
     let (at, is_minority) = (members.join(", "), 2 * members.len() <= settings.members.len());
-    let mut cluster = ClusterClient::for_server(members, settings, Instant::now() + ROUND_TIMEOUT);
+    let mut cluster = ClusterClient::for_round(members, settings, ROUND_TIMEOUT);
     let owner = cluster.join(ticket, |_| ()).map_err(|problem| {
-        let problem = problem.trim_start_matches(TIMED_OUT);
         let mut reason = format!("this server waits to join the cluster at {at}: {problem}");
         // A minority is normal for a while, if the members start at different times.
         if is_minority && waited >= FIRST_START_GRACE {
@@ -269,10 +268,8 @@ pub(crate) fn find_other_member(address: &str, settings: &Settings, run_id: &[u8
 fn classify_failure(error: RequestError) -> Result<(), CheckError> {
     match error {
         RequestError::Tls(problem) => Err(CheckError::Refused(problem)),
-        RequestError::Connection(problem) if problem.contains(TOO_LONG) || problem.contains(NOT_RESP) => {
-            Err(CheckError::Unreadable(problem))
-        }
-        RequestError::Connection(_) => Ok(()),
+        RequestError::Connection(problem, Breakage::Unreadable) => Err(CheckError::Unreadable(problem)),
+        RequestError::Connection(..) => Ok(()),
         RequestError::Reply(error) => match ErrorReply::parse(&error) {
             ErrorReply::NeedsPassword | ErrorReply::WrongPassword => Err(CheckError::Refused(error)),
             ErrorReply::NotReady | ErrorReply::TryAgain(_) => Ok(()),
@@ -313,7 +310,10 @@ fn parse_other_member(info: &str, run_id: &[u8]) -> Result<Finding, RequestError
     let has_keys = info.contains(":keys=");
     let called = info.lines().filter_map(|line| find(line.strip_prefix("cmdstat_")?.split_once(':')?.0.as_bytes()));
     Ok(Finding::Member(OtherMember {
-        has_stopped: field("not_ready_reason").contains(HAS_STOPPED),
+        has_stopped: match field(STOPPED_FIELD) {
+            "" => field("not_ready_reason").contains(HAS_STOPPED),
+            flag => flag == "1",
+        },
         has_keys,
         is_ready: field("ready") == "1",
         is_used: is_used(has_keys, field("used_memory_peak").parse().unwrap_or(0), called),
@@ -331,7 +331,7 @@ fn ask(address: &str, settings: &Settings) -> Result<(State, Option<Membership>)
     };
     match Server::resolve_and_connect(address, settings, TIMEOUT).and_then(ask) {
         Ok(answer) => answer.ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
-        Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
+        Err(RequestError::Connection(problem, _) | RequestError::Tls(problem)) => {
             Err(format!("{address} cannot be reached: {problem}"))
         }
         Err(RequestError::Reply(error)) => Err(explain_error(&error, address)),
@@ -387,12 +387,12 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
             }
             // An unresponsive member uses up the time of a whole round, so start each round with a different member.
             members.rotate_left(1);
-            let mut leader = ClusterClient::for_server(members.clone(), &settings, Instant::now() + ROUND_TIMEOUT);
+            let mut leader = ClusterClient::for_round(members.clone(), &settings, ROUND_TIMEOUT);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
                 Ok(_) if is_voter => return,
                 Ok(text) => return info!("{}", printable(text.trim_end())),
                 Err(reason) if !is_voter && reason != reported => {
-                    info!("waiting to become a voter: {}", printable(reason.trim_start_matches(TIMED_OUT)));
+                    info!("waiting to become a voter: {}", printable(&reason));
                     reported = reason;
                 }
                 Err(_) => {}
@@ -463,16 +463,16 @@ mod tests {
     #[test]
     fn a_server_that_is_down_or_loading_is_no_error_of_the_check() {
         use RequestError::{Connection, Reply, Tls};
+        use std::io::ErrorKind;
         for (error, expected) in [
-            (Connection("Connection refused".into()), "none"),
-            (Connection("it does not reply".into()), "none"),
+            (Connection(String::new(), Breakage::Other), "none"),
+            (io::Error::from(ErrorKind::WouldBlock).into(), "none"),
             (Reply("LOADING".into()), "none"),
             (Reply("TRYAGAIN later".into()), "none"),
             (Tls("it uses TLS".into()), "refused"),
             (Reply("NOAUTH".into()), "refused"),
             (Reply("WRONGPASS".into()), "refused"),
-            (Connection(format!("{TOO_LONG}. If it uses TLS")), "unreadable"),
-            (Connection(format!("{NOT_RESP}. If it uses TLS")), "unreadable"),
+            (io::Error::from(ErrorKind::InvalidData).into(), "unreadable"),
             (Reply("ERR max number of clients reached".into()), "unreadable"),
             (Reply("ERR unknown command".into()), "unreadable"),
         ] {
@@ -507,5 +507,10 @@ mod tests {
             assert_eq!(member.map(|it| (it.is_ready, it.is_used, it.uptime_seconds)), expected, "{info}");
         }
         assert!(parse_other_member("ready:1", &[0xab]).is_err());
+        for (flag, reason) in [(0, "this server has stopped serving"), (1, "other words")] {
+            let info = format!("run_id:01\r\nnot_ready_reason:{reason}\r\nsplit_brain_stop:{flag}");
+            let found = parse_other_member(&info, &[0xab]);
+            assert!(matches!(found, Ok(Finding::Member(it)) if it.has_stopped == (flag == 1)), "{info}");
+        }
     }
 }

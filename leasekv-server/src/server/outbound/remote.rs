@@ -19,9 +19,6 @@ const MAX_BYTES: usize = 16 << 10;
 /// The maximum size of a reply to `INFO`, which can have a line for each command and each database.
 const MAX_INFO_BYTES: usize = 1 << 20;
 
-/// The error message for a connection on which a read or a write has timed out.
-pub(crate) const NO_REPLY: &str = "it does not reply";
-
 /// The longest wait in a [`survey`], which queries several servers concurrently. It is short, because the servers are
 /// queried only as an extra check, and some may be down.
 pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,11 +61,21 @@ pub(crate) fn warn(text: &str) {
 #[derive(Debug)]
 pub(crate) enum RequestError {
     /// The server cannot be reached, or the connection has broken.
-    Connection(String),
+    Connection(String, Breakage),
     /// The server uses TLS and the tool does not, or its certificate is not trusted.
     Tls(String),
     /// The server has replied with this error.
     Reply(String),
+}
+
+/// How a connection has failed. Of the failures at a host's addresses, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Breakage {
+    Other,
+    /// A read or a write has timed out.
+    Silent,
+    /// A reply has arrived, but is too long or not in Redis' protocol.
+    Unreadable,
 }
 
 /// The meaning of a server's error reply.
@@ -135,19 +142,20 @@ impl ErrorReply<'_> {
 
 impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> RequestError {
-        match tls::error_in(&error) {
-            Some(error @ rustls::Error::InvalidCertificate(_)) => RequestError::Tls(tls::describe(error)),
-            Some(error) => RequestError::Connection(tls::describe(error)),
-            None if error.get_ref().is_some_and(|it| it.is::<UsesTls>()) => RequestError::Tls(error.to_string()),
-            None if error.kind() == ErrorKind::WouldBlock => RequestError::Connection(NO_REPLY.to_owned()),
-            None => RequestError::Connection(error.to_string()),
+        match (tls::error_in(&error), error.kind()) {
+            (Some(error @ rustls::Error::InvalidCertificate(_)), _) => RequestError::Tls(tls::describe(error)),
+            (Some(error), _) => RequestError::Connection(tls::describe(error), Breakage::Other),
+            _ if error.get_ref().is_some_and(|it| it.is::<UsesTls>()) => RequestError::Tls(error.to_string()),
+            (_, ErrorKind::WouldBlock) => RequestError::Connection("it does not reply".to_owned(), Breakage::Silent),
+            (_, ErrorKind::InvalidData) => RequestError::Connection(error.to_string(), Breakage::Unreadable),
+            _ => RequestError::Connection(error.to_string(), Breakage::Other),
         }
     }
 }
 
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (RequestError::Connection(text) | RequestError::Tls(text) | RequestError::Reply(text)) = self;
+        let (RequestError::Connection(text, _) | RequestError::Tls(text) | RequestError::Reply(text)) = self;
         f.write_str(text)
     }
 }
@@ -214,21 +222,18 @@ impl Server {
         settings: &Settings,
         timeout: Duration,
     ) -> Result<Server, RequestError> {
-        let (mut problems, mut is_tls) = (None, false);
-        for address in resolve(name).map_err(RequestError::Connection)? {
+        let (mut problems, mut is_tls, mut greatest) = (None, false, Breakage::Other);
+        for address in resolve(name).map_err(|problem| RequestError::Connection(problem, Breakage::Other))? {
+            let problem;
             match Server::connect(address, name, settings, timeout) {
-                Err(problem @ (RequestError::Connection(_) | RequestError::Tls(_))) => {
-                    is_tls |= matches!(problem, RequestError::Tls(_));
-                    problems = Some(match problems {
-                        Some(earlier) => format!("{earlier}; at {address}: {problem}"),
-                        None => problem.to_string(),
-                    });
-                }
+                Err(RequestError::Connection(text, breakage)) => (problem, greatest) = (text, greatest.max(breakage)),
+                Err(RequestError::Tls(text)) => (problem, is_tls) = (text, true),
                 reached => return reached,
             }
+            problems = problems.map(|earlier| format!("{earlier}; at {address}: {problem}")).or(Some(problem));
         }
         let problem = problems.unwrap_or_else(|| "the host name does not resolve".to_owned());
-        Err(if is_tls { RequestError::Tls(problem) } else { RequestError::Connection(problem) })
+        Err(if is_tls { RequestError::Tls(problem) } else { RequestError::Connection(problem, greatest) })
     }
 
     /// Connects to `address` and sends the password, if there is one.
@@ -245,7 +250,7 @@ impl Server {
         let socket = open_socket(address, timeout)?;
         let handle = socket.try_clone()?;
         let client = match &settings.tls {
-            Some(files) => Client::new(tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?),
+            Some(files) => Client::new(tls::connect_blocking(files, socket, name).map_err(io::Error::other)?),
             None => Client::new(socket),
         };
         let mut server = Server { address, client, socket: handle };
@@ -264,8 +269,8 @@ impl Server {
                 Some(reason) => format!("{problem} {reason}"),
                 None => problem,
             })),
-            Err(RequestError::Connection(problem)) if settings.tls.is_none() => {
-                Err(RequestError::Connection(format!("{problem}. If it uses TLS, --tls-ca FILE is needed")))
+            Err(RequestError::Connection(problem, breakage)) if settings.tls.is_none() => {
+                Err(RequestError::Connection(format!("{problem}. If it uses TLS, --tls-ca FILE is needed"), breakage))
             }
             Err(RequestError::Tls(problem)) if settings.tls.is_none() => {
                 Err(RequestError::Tls(format!("{problem}, so --tls-ca FILE is needed")))

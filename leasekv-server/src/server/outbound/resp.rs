@@ -14,10 +14,6 @@ use crate::server::backup::requests::request;
 /// The first bytes of a TLS alert record, which a TLS server sends when it receives plain text.
 const TLS_ALERT: &[u8] = &[21, 3];
 
-/// The errors for a reply that has arrived, but cannot be read.
-pub(crate) const TOO_LONG: &str = "its reply is too long";
-pub(crate) const NOT_RESP: &str = "its reply is not in Redis' protocol";
-
 /// The error for a server that has replied to plain text with a TLS alert.
 #[derive(Debug)]
 pub(crate) struct UsesTls;
@@ -203,7 +199,7 @@ impl Client {
 
     fn read_text(&mut self, limits: &Limits, length: u64) -> io::Result<Value> {
         let is_long = length > limits.text_bytes as u64;
-        let too_long = || io::Error::new(ErrorKind::InvalidData, TOO_LONG);
+        let too_long = || io::Error::new(ErrorKind::InvalidData, "its reply is too long");
         let mut text = vec![0; if is_long { limits.kept_bytes.ok_or_else(too_long)? } else { length as usize }];
         self.wire
             .read_exact(&mut text)
@@ -229,7 +225,7 @@ fn closed() -> io::Error {
 }
 
 fn invalid() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, NOT_RESP)
+    io::Error::new(ErrorKind::InvalidData, "its reply is not in Redis' protocol")
 }
 
 #[cfg(test)]

@@ -12,12 +12,11 @@
 
 use crc32c::crc32c;
 
+use super::frames::FrameError;
 use crate::buffer;
 
 /// The size of a checksum.
 pub(super) const BYTES: usize = 4;
-/// The error for a frame that was corrupted in transit.
-pub(crate) const DAMAGED: &str = "a frame has a wrong checksum";
 
 pub(super) fn of(bytes: &[u8]) -> [u8; BYTES] {
     crc32c(bytes).to_le_bytes()
@@ -30,20 +29,20 @@ pub(super) fn append(start: usize, to: &mut Vec<u8>) {
 }
 
 /// Verifies and removes the checksum at the end of `bytes`.
-pub(super) fn strip(bytes: &[u8]) -> Result<&[u8], &'static str> {
+pub(super) fn strip(bytes: &[u8]) -> Result<&[u8], FrameError> {
     match bytes.split_last_chunk() {
         Some((data, checksum)) if of(data) == *checksum => Ok(data),
-        _ => Err(DAMAGED),
+        _ => Err(FrameError::Damaged),
     }
 }
 
 /// Verifies a frame of the handshake, and returns its data without the checksum and the `trailer`. Returns `None` if it
 /// has neither of them.
-pub(super) fn strip_with_trailer<'a>(frame: &'a [u8], trailer: &[u8]) -> Result<Option<&'a [u8]>, &'static str> {
+pub(super) fn strip_with_trailer<'a>(frame: &'a [u8], trailer: &[u8]) -> Result<Option<&'a [u8]>, FrameError> {
     let (checked, end) = frame.split_at(frame.len().saturating_sub(trailer.len()));
     match (strip(checked), end == trailer) {
         (Ok(data), true) => Ok(Some(data)),
         (Err(_), false) => Ok(None),
-        _ => Err(DAMAGED),
+        _ => Err(FrameError::Damaged),
     }
 }

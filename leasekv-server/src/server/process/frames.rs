@@ -117,7 +117,7 @@ pub(crate) fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut V
 /// # Errors
 ///
 /// If the frame is invalid.
-pub(crate) fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String> {
+pub(crate) fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), FrameError> {
     let Some(data) = checksums::strip_with_trailer(frame, HELLO_TRAILER)? else {
         return Ok((take(frame)?.0, None));
     };
@@ -150,7 +150,7 @@ fn dismissal() -> Vec<u8> {
 /// # Errors
 ///
 /// If the frame is invalid.
-pub(crate) fn read_response(frame: &[u8]) -> Result<Option<Response>, String> {
+pub(crate) fn read_response(frame: &[u8]) -> Result<Option<Response>, FrameError> {
     if let Some(data) = checksums::strip_with_trailer(frame, ANSWER_TRAILER)? {
         let ((_, answer, time), _) = take::<(u8, _, _)>(data)?;
         return Ok(Some(Response::Answer(answer, time)));
@@ -209,7 +209,7 @@ pub(crate) fn write_busy(to: &mut Vec<u8>) {
 /// # Errors
 ///
 /// If the frame is longer than [`MAX_BYTES`] or invalid.
-pub(crate) fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
+pub(crate) fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, FrameError> {
     let flags = bytes.get(*at + 3).map_or(0, |byte| u32::from(*byte) << 24);
     let Some(frame) = next_checked(bytes, at)? else {
         return Ok(None);
@@ -298,7 +298,7 @@ pub(crate) fn next<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8
 }
 
 /// Like [`next`], for a frame with checksums.
-fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, String> {
+fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, FrameError> {
     let Some((head, rest)) = bytes[*at..].split_at_checked(4 + checksums::BYTES) else {
         return Ok(None);
     };
@@ -311,24 +311,39 @@ fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>,
     if forwarding::makes(forwarding::Mistake::IgnoresChecksums) {
         return Ok(Some(&frame[..length]));
     }
-    Ok(Some(checksums::strip(frame)?))
+    checksums::strip(frame).map(Some)
 }
 
 /// Decodes a frame's length field, without the flags in its two highest bits.
-fn read_length(field: [u8; 4], max: usize) -> Result<usize, String> {
+fn read_length(field: [u8; 4], max: usize) -> Result<usize, FrameError> {
     match (u32::from_le_bytes(field) & !(STATUS_FLAG | FORWARDED_FLAG)) as usize {
-        length if length > max => Err(format!("a frame has {length} bytes, but at most {max} are allowed")),
+        length if length > max => {
+            Err(FrameError::Invalid(format!("a frame has {length} bytes, but at most {max} are allowed")))
+        }
         length => Ok(length),
     }
 }
 
 /// Decodes a value from the beginning of `bytes`. Returns the value and the remaining bytes.
-fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {
+fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), FrameError> {
     postcard::take_from_bytes(bytes).map_err(|error| undecodable(bytes, &error))
 }
 
-fn undecodable(bytes: &[u8], error: &DecodeError) -> String {
-    format!("{} bytes that cannot be decoded: {error}", bytes.len())
+fn undecodable(bytes: &[u8], error: &DecodeError) -> FrameError {
+    FrameError::Invalid(format!("{} bytes that cannot be decoded: {error}", bytes.len()))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FrameError {
+    /// The frame was corrupted in transit.
+    Damaged,
+    Invalid(String),
+}
+
+impl From<FrameError> for String {
+    fn from(error: FrameError) -> String {
+        if let FrameError::Invalid(text) = error { text } else { "a frame has a wrong checksum".to_owned() }
+    }
 }
 
 #[cfg(test)]

@@ -31,8 +31,7 @@ use std::time::Duration;
 use log::{Level, info, log, warn};
 use mio::{Interest, Token};
 
-use super::checksums;
-use super::frames::{self, Hello, Response};
+use super::frames::{self, FrameError, Hello, Response};
 use super::liveness::Outgoing;
 use super::node::{FIRST_START_GRACE, Node};
 use super::stream::{Output, Stream};
@@ -195,6 +194,8 @@ enum Problem {
     Unreachable(String),
     /// The connection has failed a check, such as that of a certificate.
     Invalid(String),
+    /// The response to the handshake cannot be read.
+    Frame(FrameError),
     /// A connection was established, but the other member does not answer.
     Silent,
     /// The other member refuses the connection, for this reason.
@@ -222,6 +223,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::Unreachable(text) | Problem::Invalid(text) | Problem::Refused(text) => f.write_str(text),
+            Problem::Frame(error) => f.write_str(&String::from(error.clone())),
             Problem::Silent => f.write_str("it does not answer on the connection"),
         }
     }
@@ -394,7 +396,7 @@ impl Links {
         let link = self.links.iter_mut().find(|link| link.token == token)?;
         let was_open = link.is_open();
         if let Err(problem) = link.receive(now, peers) {
-            self.damaged_frames += u64::from(matches!(&problem, Problem::Invalid(text) if text == checksums::DAMAGED));
+            self.damaged_frames += u64::from(matches!(problem, Problem::Frame(FrameError::Damaged)));
             link.close_and_retry(now, &problem, peers);
         }
         (link.is_open() && !was_open).then_some(link.to)
@@ -681,7 +683,7 @@ impl Link {
                 State::Opening(_, attempt) => {
                     attempt.response.extend_from_slice(&buffer[..count]);
                     if let Some(frame) = frames::next(&attempt.response, &mut 0)? {
-                        let response = frames::read_response(frame).map_err(Problem::Invalid)?;
+                        let response = frames::read_response(frame).map_err(Problem::Frame)?;
                         self.receive_response(response, now, peers).map_err(Problem::Refused)?;
                     }
                 }
@@ -764,8 +766,12 @@ impl Link {
         };
         let (link_state, retry_at) = match problem {
             // A single reset of a stable link does not prove that the peer is down. Reconnect immediately to find out.
-            Problem::Unreachable(_) | Problem::Invalid(_) if is_stable => (LinkState::Connecting, now),
-            Problem::Unreachable(_) | Problem::Invalid(_) => (LinkState::Unreachable, began + self.backoff),
+            Problem::Unreachable(_) | Problem::Invalid(_) | Problem::Frame(_) if is_stable => {
+                (LinkState::Connecting, now)
+            }
+            Problem::Unreachable(_) | Problem::Invalid(_) | Problem::Frame(_) => {
+                (LinkState::Unreachable, began + self.backoff)
+            }
             Problem::Silent => (LinkState::Unaccepted, began + self.backoff),
             Problem::Refused(_) if is_refusal_temporary => (LinkState::Unaccepted, now + self.backoff),
             Problem::Refused(_) => (LinkState::Unaccepted, now + REFUSED_BACKOFF),

@@ -194,7 +194,7 @@ impl Node {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
             if node.continue_start(record).map_err(|failure| Fatal {
-                cause: Cause::File(failure.path.clone().into()),
+                cause: Cause::File(failure.path.clone().into(), failure.kind),
                 text: failure.to_string(),
             })? {
                 return Ok(node);

@@ -33,7 +33,7 @@ pub(crate) fn exit_status(fatal: &Fatal) -> u8 {
     match fatal.cause {
         Cause::Failed => 1,
         Cause::Permanent | Cause::Damaged => status(false),
-        Cause::Transient | Cause::File(_) => status(true),
+        Cause::Transient | Cause::File(..) => status(true),
     }
 }
 

@@ -31,8 +31,7 @@ use super::slots;
 use crate::member::ConnectionId;
 use crate::member::peers;
 use crate::member::peers::handshake::{Handshake, Refusal};
-use crate::server::process::checksums::DAMAGED;
-use crate::server::process::frames::{self, Hello, Response};
+use crate::server::process::frames::{self, FrameError, Hello, Response};
 use crate::server::process::system;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -49,10 +48,10 @@ pub(crate) fn note_rejected(from: SocketAddr, shared: &mut Shared) {
 }
 
 /// Counts and logs an unreadable frame, if `problem` says that its checksum is wrong.
-pub(crate) fn note_if_damaged(problem: &str, connection: &Connection, shared: &mut Shared) {
-    if problem == DAMAGED {
+pub(crate) fn note_if_damaged(problem: &FrameError, connection: &Connection, shared: &mut Shared) {
+    if *problem == FrameError::Damaged {
         shared.metrics.damaged_frames += 1;
-        shared.connections.closings.log(connection.from, problem);
+        shared.connections.closings.log(connection.from, &String::from(problem.clone()));
     }
 }
 
@@ -109,8 +108,8 @@ pub(crate) fn identify(
             let checked = match handshake {
                 // A corrupted length has cut the frame short, for no release sends more before it has a response.
                 None if at < bytes.len() => {
-                    note_if_damaged(DAMAGED, connection, shared);
-                    return Err(DAMAGED.to_owned());
+                    note_if_damaged(&FrameError::Damaged, connection, shared);
+                    return Err(FrameError::Damaged.into());
                 }
                 None => Err(frames::too_old(from)),
                 Some(sent) => authenticate(&hello, connection.stream.is_certified(), shared).map(|()| sent),

@@ -118,7 +118,7 @@ pub(crate) fn with_remedy(error: impl Into<Fatal>, data: &Path) -> Fatal {
     let remedy = match &cause {
         Cause::Damaged => rescue_advice(data)
             .map(|advice| format!(". But {advice}. For an empty start, move `{HISTORY}` away with all other files")),
-        Cause::File(path) => denial_advice(path, data),
+        Cause::File(path, _) => denial_advice(path, data),
         Cause::Permanent | Cause::Transient | Cause::Failed => None,
     };
     Fatal { cause, text: text + &remedy.unwrap_or_default() }

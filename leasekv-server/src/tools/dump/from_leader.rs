@@ -57,7 +57,7 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
         let server = Server::connect(own_address(listen), advertised, settings, timer.attempt_timeout());
         match server.map(|mut server| server.request(&[COMMAND, "DIRECTORY", &identity])) {
             Ok(Ok(_)) => break,
-            Err(error @ RequestError::Connection(_)) | Ok(Err(error @ RequestError::Connection(_))) => {
+            Err(error @ RequestError::Connection(..)) | Ok(Err(error @ RequestError::Connection(..))) => {
                 timer.pause(&unreachable(error))?;
             }
             Err(error) => return Err(unreachable(error)),
@@ -168,7 +168,7 @@ fn search(
             Err(RequestError::Tls(problem)) if tls_failures.add(&address, &addresses) => {
                 return Err(format!("the server at {address} cannot be reached: {problem}"));
             }
-            Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
+            Err(RequestError::Connection(problem, _) | RequestError::Tls(problem)) => {
                 last_copies.remove(&address);
                 reason = format!("the server at {address} cannot be reached: {problem}");
             }

@@ -173,7 +173,7 @@ impl Round<'_> {
                     }
                     None
                 }
-                Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
+                Err(RequestError::Connection(problem, _) | RequestError::Tls(problem)) => {
                     Some(format!("it cannot be reached: {problem}"))
                 }
                 Err(RequestError::Reply(error)) => match ErrorReply::parse(&error) {

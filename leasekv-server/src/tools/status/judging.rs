@@ -450,21 +450,21 @@ mod tests {
     #[test]
     fn a_leader_needs_more_than_half_of_the_voters_and_a_sole_voter_gives_its_own_reason() {
         let no_majority = "member 0001 leads, but has no working majority";
-        for (voters, own_state, others, reason) in [
-            (1, "disk hangs", &["learner  up to date"][..], "its reason"),
-            (2, "up to date", &["follower  unreachable", "learner  up to date"], no_majority),
-            (3, "up to date", &["follower  unreachable", "follower  disk hangs"], no_majority),
-            (
-                3,
-                "up to date",
-                &["follower  unreachable", "follower  catching up"],
-                "member 0001 leads; look at 0002, 0003",
-            ),
+        // Each member has its role, whether it is reachable, and whether it works.
+        let (leader, unreachable) = (("leader", 1, 1), ("follower", 0, 0));
+        for (voters, members, reason) in [
+            (1, &[("leader", 1, 0), ("learner", 1, 1)][..], "its reason"),
+            (2, &[leader, unreachable, ("learner", 1, 1)], no_majority),
+            (3, &[leader, unreachable, ("follower", 1, 0)], no_majority),
+            (3, &[leader, unreachable, ("follower", 1, 1)], "member 0001 leads; look at 0002, 0003"),
         ] {
-            let lines = others.iter().zip(2..).map(|(other, id)| format!("000{id}  other:{id}  {other}\n"));
-            let table = format!("ID\n0001  a:1  leader  {own_state}\n{}", String::from_iter(lines));
-            let info = format!("member:0001\nraft_role:leader\nvoters:{voters}\nnot_ready_reason:its reason");
-            let info = super::super::previous::complete(&info, &table);
+            let mut info = format!("member:0001\nraft_role:leader\nvoters:{voters}\nnot_ready_reason:its reason");
+            info.extend(members.iter().zip(1..).map(|((role, reachable, working), id)| {
+                format!(
+                    "\nmember{}:id=000{id},address=a:{id},role={role},reachable={reachable},working={working}",
+                    id - 1
+                )
+            }));
             assert_eq!(judge(&[("a:1".to_owned(), Ok(Answer { info }))].into()).reason, reason);
         }
     }
@@ -477,7 +477,7 @@ mod tests {
 
     #[test]
     fn the_latest_term_decides_who_leads_whatever_the_releases() {
-        for [old, new] in [["0.11.0", "0.12.0"], ["0.12.0", "0.11.0"]] {
+        for [old, new] in [["0.12.0", "0.13.0"], ["0.13.0", "0.12.0"]] {
             let changes = [format!("term:9\nleasekv_version:{old}"), format!("term:10\nleasekv_version:{new}")];
             let mut answers = answers([&changes[0], &changes[1], "term:10"]);
             let second = answers.get_mut("b:1").and_then(|it| it.as_mut().ok()).expect("it answers");

@@ -5,7 +5,6 @@
 //! | this one | the report, as a table and as JSON |
 //! | `polling` | discovers the members, and polls them until the cluster is healthy or the timeout passes |
 //! | `answer` | the reply of one server |
-//! | `previous` | completes the reply of a server of 0.11.0 |
 //! | `sides` | groups the servers by cluster, to detect a split brain |
 //! | `differences` | the notes on options that differ between the members, and on the format |
 //! | `memory` | the notes on the memory limits of the processes |
@@ -17,7 +16,6 @@ mod differences;
 mod judging;
 mod memory;
 mod polling;
-mod previous;
 mod sides;
 mod stopping;
 

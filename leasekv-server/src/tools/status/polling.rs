@@ -11,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::answer::{Answer, Answers, Failure};
-use super::{Candidate, Report, Verdict, judging, previous, stopping};
+use super::{Candidate, Report, Verdict, judging, stopping};
 use crate::server::config::settings::Settings;
 use crate::server::outbound::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
-use crate::server::outbound::remote::{ErrorReply, NO_REPLY, RequestError, Server};
+use crate::server::outbound::remote::{Breakage, ErrorReply, RequestError, Server};
 use crate::server::session::commands::members::COMMAND;
 
 /// The pause between two polls of one server.
@@ -144,15 +144,16 @@ fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result
 fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) -> Result<Answer, RequestError> {
     let mut server = connection.take().map_or_else(|| Server::resolve_and_connect(address, settings, TIMEOUT), Ok)?;
     let info = server.info(&["server", "clients", "memory", "persistence", "replication", "keyspace"])?;
-    let mut answer = Answer { info };
-    // The standalone port lacks this field too, and its refusal of `LIST` tells the operator which port to use.
+    let answer = Answer { info };
+    if answer.number("latest_log_version").is_some_and(|version| version < 9) {
+        return Err(RequestError::Reply("it runs a release before 0.12.0, so use that release's `status`".to_owned()));
+    }
+    // The standalone port lacks this field, and its refusal of `LIST` tells the operator which port to use.
     if answer.field("member0").is_none() {
-        let table =
-            server.request(&[COMMAND, "LIST"]).or_else(|error| match ErrorReply::parse(&error.to_string()) {
-                ErrorReply::Moved(_) => Ok(String::new()),
-                _ => Err(error),
-            })?;
-        answer.info = previous::complete(&answer.info, &table);
+        match server.request(&[COMMAND, "LIST"]) {
+            Err(RequestError::Reply(error)) if matches!(ErrorReply::parse(&error), ErrorReply::Moved(_)) => {}
+            reply => drop(reply?),
+        }
     }
     *connection = Some(server);
     Ok(answer)
@@ -160,8 +161,8 @@ fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) 
 
 fn failure(error: RequestError, address: &str) -> Failure {
     match error {
-        RequestError::Connection(problem) if problem.contains(NO_REPLY) => Failure::Silent,
-        RequestError::Connection(problem) | RequestError::Tls(problem) => {
+        RequestError::Connection(_, Breakage::Silent) => Failure::Silent,
+        RequestError::Connection(problem, _) | RequestError::Tls(problem) => {
             Failure::Unavailable(format!("unreachable: {problem}"))
         }
         RequestError::Reply(error) => match ErrorReply::parse(&error) {
@@ -230,8 +231,8 @@ mod tests {
     fn only_a_refusal_of_this_tool_says_nothing_about_a_server() {
         use RequestError::{Connection, Reply, Tls};
         for (error, start) in [
-            (Connection("it does not reply. If it uses TLS".into()), "Silent"),
-            (Connection("Connection refused".into()), "Unavailable(\"unreachable"),
+            (Connection(String::new(), Breakage::Silent), "Silent"),
+            (Connection(String::new(), Breakage::Other), "Unavailable(\"unreachable"),
             (Tls("it uses TLS".into()), "Unavailable(\"unreachable"),
             (Reply("LOADING".into()), "Unavailable(\"not ready"),
             (Reply("TRYAGAIN later".into()), "Unavailable(\"not ready"),

@@ -9,7 +9,6 @@ use crate::member::peers::history::History;
 use crate::member::peers::lineage::Lineage;
 use crate::redis::channels::Topic;
 use crate::redis::request_limits::KeyCapacity;
-use crate::server::process::checksums::DAMAGED;
 use leasekv::consensus::configuration::Configuration;
 use leasekv::consensus::message::{
     Append, AppendOutcome, AppendResponse, Receipt, SnapshotPart, SnapshotResponse, VoteRequest, VoteResponse,
@@ -232,7 +231,7 @@ fn the_longest_hello_fits_into_its_frame() {
 #[test]
 fn a_frame_that_is_too_long_is_refused_at_once() {
     let length = [0, 0, 0, 5];
-    let problem = next_frame(&[length, checksums::of(&length)].concat(), &mut 0).expect_err("80 MiB");
+    let problem = String::from(next_frame(&[length, checksums::of(&length)].concat(), &mut 0).expect_err("80 MiB"));
     assert!(problem.contains("83886080 bytes"), "{problem}");
 }
 
@@ -249,20 +248,20 @@ fn a_part_of_a_frame_is_waited_for_and_each_changed_bit_is_noticed_without_furth
     for bytes in frames().iter().map(bytes_of).filter(|bytes| bytes.len() < 1_000) {
         let mut at = 0;
         assert!((0..bytes.len()).all(|end| next_frame(&bytes[..end], &mut at) == Ok(None)) && at == 0);
-        assert!(with_each_bit_changed(&bytes).all(|changed| next_frame(&changed, &mut 0) == Err(DAMAGED.to_owned())));
+        assert!(with_each_bit_changed(&bytes).all(|changed| next_frame(&changed, &mut 0) == Err(FrameError::Damaged)));
     }
-    assert_eq!(next_frame(&[0; 12], &mut 0), Err(DAMAGED.to_owned()));
+    assert_eq!(next_frame(&[0; 12], &mut 0), Err(FrameError::Damaged));
 }
 
 #[test]
 fn no_changed_bit_of_a_handshake_is_believed_or_taken_for_an_old_release() {
     let opening = written(|to| write_opening(&HELLO, &handshake(), to));
     for changed in with_each_bit_changed(data(&opening, OPENING_BYTES)) {
-        assert_eq!(read_hello(&changed), Err(DAMAGED.to_owned()));
+        assert_eq!(read_hello(&changed), Err(FrameError::Damaged));
     }
     let response = written(|to| write_response(&responses()[0], to));
     for changed in with_each_bit_changed(data(&response, 0)) {
-        assert_eq!(read_response(&changed), Err(DAMAGED.to_owned()));
+        assert_eq!(read_response(&changed), Err(FrameError::Damaged));
     }
 }
 

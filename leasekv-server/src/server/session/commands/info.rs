@@ -13,7 +13,7 @@ use super::members::{self, ListedMember, MemberState};
 use super::{cluster, sentinel, standalone};
 use crate::member::peers::Problem;
 use crate::member::peers::handshake::Refusal;
-use crate::member::peers::split_brain::{ServingState, Stop, UNCHECKED_FIELD};
+use crate::member::peers::split_brain::{STOPPED_FIELD, ServingState, Stop, UNCHECKED_FIELD};
 use crate::redis::REDIS_VERSION;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::request_limits::Threshold;
@@ -410,4 +410,7 @@ fn membership(node: &Node, to: &mut Lines) {
     if matches!(node.serving_state, ServingState::Stopped(Stop::ForgotPeer(_))) {
         to.add("peer_knows_other_directory", 1);
     }
+    let has_stopped =
+        matches!(&node.serving_state, ServingState::Stopped(stop) if !matches!(stop, Stop::Rejected { .. }));
+    to.add(STOPPED_FIELD, u8::from(has_stopped));
 }
