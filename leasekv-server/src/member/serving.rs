@@ -168,7 +168,10 @@ impl Member {
     /// Routes a request as [`decide`](Self::decide) chooses.
     fn dispatch(&mut self, request: Submitted, args: &[&[u8]], is_new: bool) {
         let route = match self.decide(&request, args, is_new) {
-            Route::Read if self.read(&request, args, false).is_err() => Route::JoinEntry { needs_later_time: true },
+            Route::Read if self.read(&request, args, false).is_err() => match self.clients.path(&request).0 {
+                RequestPath::Direct => Route::JoinEntry { needs_later_time: true },
+                RequestPath::Forwarded => Route::Forward,
+            },
             route => route,
         };
         let Member { core, clients, requests, .. } = self;

@@ -277,7 +277,7 @@ fn a_leader_that_is_cut_off_answers_no_read() {
 }
 
 #[test]
-fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
+fn transactions_of_reads_pass_through_a_pipeline() {
     let mut world = quiet_world(1, Plan::default());
     let (_, [.., follower]) = clients(&mut world);
     // The round trip must outweigh the simulated work for 300 transactions.
@@ -286,7 +286,7 @@ fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
     let plain = time_for(&["PTTL k", "GET k"]);
     let cheap = time_for(&["MULTI", "PTTL k", "GET k", "EXEC"]);
     let expensive = time_for(&["MULTI", "KEYS *", "GET k", "EXEC"]);
-    assert!(cheap < 2 * plain && expensive > 10 * plain, "{plain:?}, {cheap:?}, {expensive:?}");
+    assert!(cheap < 2 * plain && expensive < 2 * plain, "{plain:?}, {cheap:?}, {expensive:?}");
 }
 
 #[test]

@@ -38,6 +38,7 @@ const OPTIONS: [&str; 16] = [
     "nx exat 99999999999999",
     "nomkstream",
     "fxx",
+    "fxx",
     "fnx",
     "2",
 ];
@@ -55,8 +56,8 @@ fn random_write(writes: &mut RandomWrites) -> (usize, Vec<String>) {
     let (random, key) = (&mut writes.random, words.get(1).cloned().unwrap_or_default());
     let options = OPTIONS.choose(random).expect("some").split(' ').map(str::to_owned);
     match random.random_range(0..10) {
-        0..3 if words[0].contains("set") => words.extend(options),
         0 if words.len() > 2 => drop(words.splice(2..2, options)),
+        1 | 2 | 4 if words[0].contains("set") => words.extend(options),
         3 => words = vec!["pexpire".into(), key, random.random_range(1..30).to_string()],
         _ => {}
     }
