@@ -11,14 +11,7 @@
 //!    [`Origin`], the component that tracks the requests which this member has forwarded. It recognizes those requests
 //!    and answers them.
 //!
-//! Terms:
-//!
-//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
-//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
-//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
-//!   where a request begins or ends.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -1,14 +1,7 @@
 //! The messages that members exchange in addition to Raft's, mainly for [forwarding](super::forwarding) requests to the
 //! leader.
 //!
-//! Terms:
-//!
-//! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
-//!   one term.
-//! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
-//! - A *link* is the connection that a member opens to a peer, and on which it sends its messages.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -2,9 +2,8 @@
 //! is the job of its caller, the *driver*.
 //!
 //! All writes from one iteration of the driver's event loop become one log entry, so they share one append and one
-//! sync. The leader answers each connection's requests in order. After a commit, it holds a *lease*: a period in which
-//! no other leader can commit. During the lease, it answers reads without contacting other members. A follower
-//! redirects a client to the leader, or forwards its requests.
+//! sync. Each connection's requests are answered in order. A read needs no entry, only a quorum's confirmation of the
+//! leader. A follower redirects a client to the leader, or forwards its requests.
 //!
 //! The log format has a version, so that different releases can run together during an upgrade. Once all members
 //! support the latest version, the leader logs a switch to it. The switch applies to all later entries, and cannot be

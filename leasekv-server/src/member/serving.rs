@@ -5,14 +5,7 @@
 //! *standalone* port uses the *forwarded* path: the client's member passes the request to the leader.
 //! [`Member::decide`] has the routing rules, including those that make reads linearizable.
 //!
-//! Terms:
-//!
-//! - The *driver* is the event loop that calls the member and does all its I/O.
-//! - A *turn* is one iteration of the server's event loop.
-//! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
-//!   messages.
-//! - A *round* is a heartbeat to all followers. A quorum of responses confirms the leadership, as in Raft's ReadIndex.
-//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,18 +4,7 @@
 //! [`Member::advance_timed`] lists the phases, and the reasons for their order. [`Member::deadline`] computes when the
 //! next turn is needed if no input arrives.
 //!
-//! Terms:
-//!
-//! - The *driver* is the event loop that calls the member and does all its I/O.
-//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
-//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
-//! - A *round* is a heartbeat to all followers. A quorum of responses confirms the leadership, as in Raft's ReadIndex.
-//! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
-//!   messages.
-//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
-//! - A request is *held* while it waits for a leader that can serve it.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::time::Duration;
 

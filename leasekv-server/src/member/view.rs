@@ -1,17 +1,6 @@
 //! Read-only queries of a member's state, for the driver.
 //!
-//! Terms:
-//!
-//! - The *driver* is the event loop that calls the member and does all its I/O.
-//! - A *direct* request arrives on the cluster port (`--listen`), where a follower redirects the client to the leader.
-//!   A *forwarded* request arrives on the *standalone port*, where any member passes requests on to the leader.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them.
-//! - A *round* is a heartbeat to all followers. A quorum of responses confirms the leadership, as in Raft's ReadIndex.
-//! - The *log version* is the format version of the entries. The leader raises it once all members support a later one.
-//! - A leader *doubts its quorum* if a majority has not responded for some time.
-//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
-//! - A read is *paused* while too many replies are unsent. It runs when the driver resumes it.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@
 //! run a pop and its result, the list still shows the element. If every pop that saw an element ran, new clients would
 //! overtake those that have waited, and one push would cause a log write for each blocked client.
 //!
-//! # Terms
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
 //! - A *waiter* is a blocking request, from its arrival to its reply. It exists only at the member to which its client
 //!   is connected, and is not replicated. A connection has at most one, because the server holds back its later
@@ -15,7 +15,6 @@
 //! - A *pop* is a waiter that consumes data, such as `BLPOP` or `XREADGROUP`. A *reader* (`XREAD`) leaves the data in
 //!   place.
 //! - A *queue* holds the waiters at one key that compete for the same elements, in the order of their arrival.
-//! - A *trial* is the leader's tentative run of requests before it logs the resulting writes.
 //! - A pop is *admitted* when the member decides, on its arrival, whether it goes through the log at once.
 //! - A member *defers* its pops, that is, wakes none of them, while the leader's responses are overdue. It may soon
 //!   disconnect its clients, and an element that was popped for one of them would have to be

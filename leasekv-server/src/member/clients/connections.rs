@@ -10,15 +10,10 @@
 //! A connection's requests must run in order. So this module counts each connection's unanswered requests on each path,
 //! which shows whether a new request has to wait behind earlier ones.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *standalone port* serves clients that expect a single Redis server, and so cannot follow a redirect. Other
-//!   clients use the `--listen` port.
 //! - A forwarded request *runs at a log position* if it must wait until the log is applied up to the point that the
 //!   leader has given it. That is so for writes, and for the reads that must follow them.
-//! - A *trial* is the leader's tentative run of requests, before it logs the resulting writes.
-//! - A blocked pop is [*served*](super::served) if it has run in a trial, and its reply waits for the commit.
-//! - A read is [*paused*](super::paused) while its client has too many replies that it has not taken yet.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};

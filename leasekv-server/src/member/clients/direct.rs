@@ -1,9 +1,7 @@
 //! The unanswered requests on the *direct path*. On this path, only the leader serves clients, and a follower redirects
 //! them. On the other path, a follower [forwards](crate::member::forwarding) its clients' requests to the leader.
 //!
-//! The leader batches many requests into one log entry; such a batch is a *proposal*. The leader may first run a
-//! proposal tentatively, in a *trial*, and log the resulting writes instead, which can take several entries. An
-//! unanswered request is in one of five states:
+//! An unanswered request is in one of five states:
 //!
 //! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership. Later requests of the
 //!   same connection wait in this state too.

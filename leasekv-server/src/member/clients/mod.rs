@@ -1,9 +1,7 @@
 //! The state that a member keeps for its clients: requests that wait, replies that the driver has not taken yet, and
 //! the keys that clients cache.
 //!
-//! The *driver* is the code that does the member's I/O, such as the server's event loop. A *trial* is the leader's
-//! tentative run of requests, before it logs the resulting writes. A member has two ports for clients. At `--listen`, a
-//! follower redirects clients to the leader. At the *standalone port*, it forwards their requests instead.
+//! The glossary in `docs/code/tour.md` defines the terms.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -1,10 +1,6 @@
 //! A client's request, and the connection that it came from.
 //!
-//! Terms:
-//!
-//! - The *driver* is the code that does the member's I/O, such as the server's event loop.
-//! - A member has two ports for clients: see [`Port`].
-//! - A request is *forwarded* if the client's member passes it to the leader, instead of redirecting the client.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::sync::Arc;
 

@@ -1,9 +1,8 @@
 //! Holds the replies to blocked pops, such as `BLPOP`, until their log entry commits. A pop is *served* once the leader
 //! has given it an element, which is not final before that commit.
 //!
-//! The leader may run writes tentatively, in a *trial*, and then log the result, the *outcome*. If a push in a trial
-//! gives a blocked client its element, the leader runs that client's pop right after the push, as Redis does. The push
-//! and the pop then commit together, but the reply must wait for that commit:
+//! If a push in a [trial](crate::redis::keyspace::trial) gives a blocked client its element, the leader runs that
+//! client's pop right after the push, as Redis does. Both then commit together, but the reply must wait for that:
 //!
 //! - If the entry commits, the client gets the reply.
 //! - If a later leader replaces the entry, the pop never happened, and the client returns to its position in the queue.

@@ -6,12 +6,7 @@
 //!
 //! [`blocked`](super::blocked) decides when a state changes, and lists the transitions.
 //!
-//! Terms:
-//!
-//! - A *pop* is a waiter that consumes an element. A *reader* (`XREAD`) does not.
-//! - A new pop is *admitted* when `blocked` decides whether it goes through the log or only checks its arguments.
-//! - The queues at a key are *examined* when `blocked` looks for waiters that the key now has data for.
-//! - A *trial* is the leader's tentative run of requests, before it logs the resulting writes.
+//! [`blocked`](super::blocked) defines the terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -1,11 +1,8 @@
 //! How the leader changes the cluster's configuration: the members, their addresses, and the lease duration.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - A [*goal*](super::goal) is a membership change that an operator has requested, such as "replace A by B". The
-//!   operator's command repeats the request until the goal is reached, and each request takes at most one step.
 //! - A *hand-over* is a transfer of the leadership to another voter, the *successor*.
-//! - A *link* is the outgoing connection from this member to a peer.
 //! - The leader *probes* its followers by appending entries only to see which followers acknowledge them.
 
 use std::collections::BTreeMap;

@@ -1,12 +1,6 @@
 //! Detects that this member was *frozen* for several seconds: its process was stopped, or its virtual machine paused.
 //!
-//! Terms:
-//!
-//! - The *standalone port* serves clients that do not follow redirects: the member
-//!   [forwards](crate::member::forwarding) their requests to the leader.
-//! - The *log time* is the cluster-wide clock by which keys expire. The leader writes it into each entry.
-//! - A *link* is the connection that a member opens to a peer, and on which it sends its messages.
-//! - The *driver* is the event loop that calls the member and does all its I/O.
+//! The glossary in `docs/code/tour.md` defines the terms.
 //!
 //! # Problem
 //!

@@ -1,16 +1,6 @@
 //! The leader's side of [forwarding](super): queues the origins' parcels, and chooses those for the next log entry.
 //!
-//! Terms:
-//!
-//! - The *origin* of a forwarded request is the member to which its client is connected.
-//! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
-//! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
-//!   one term.
-//! - A *ticket* identifies a forwarded request by its run and its number.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
-//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
-//!   where a request begins or ends.
+//! The glossary in `docs/code/tour.md` defines the terms.
 //!
 //! The choice must be fair, so that one member's clients cannot starve the others. Each origin has its own queue, and
 //! the queues are served round-robin. The leader is itself the origin for the clients of its standalone port. The

@@ -1,7 +1,4 @@
 //! Deliberate bugs, which only tests can switch on. They prove that the simulation's checks can find such bugs.
-//!
-//! See [forwarding](super) for the terms: an *origin* is the member that forwards a client's requests to the leader, in
-//! batches called *parcels*.
 
 /// A deliberate bug, which the simulation must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

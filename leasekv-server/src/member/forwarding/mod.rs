@@ -1,10 +1,6 @@
 //! Lets any member serve clients, by forwarding their requests to the leader. A change of the leader is hidden from the
 //! clients.
 //!
-//! Forwarding applies to the *standalone port*, which is for clients that do not follow redirects. On the cluster port
-//! (`--listen`), a follower replies with `MOVED` instead. Below, a *link* is the connection that a member opens to a
-//! peer, and a *turn* is one iteration of the event loop.
-//!
 //! The difficulty is that a forwarded write must run exactly once, although messages can be lost and the leader can
 //! fail before it responds.
 //!
@@ -34,6 +30,8 @@
 //! confirms that it still leads, and responds with its commit index ([`Message::Answer`]), without the entries that it
 //! has created meanwhile. The origin runs the read once it has applied that index. A read that follows an unanswered
 //! write of the same connection is instead numbered like a write, and runs at its own position in the log.
+//!
+//! A write that is expected to change nothing begins as such a read: see `guesses`.
 //!
 //! With three voters, a voting follower and the leader are a quorum, so the request is itself the confirmation
 //! (`consensus/rounds.rs`). The leader's own requests, a learner's, and all in a larger cluster wait for a round.

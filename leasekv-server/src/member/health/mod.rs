@@ -2,12 +2,8 @@
 //! closes its standalone port and fails `/ready`, so that its clients move to another member. In this module, *link*
 //! means the connections to the leader in both directions.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *standalone port* serves clients that do not follow redirects: the member
-//!   [forwards](crate::member::forwarding) their requests to the leader.
-//! - A member's data is *fresh* if it was up to date with the leader's within the last five seconds.
-//! - A *turn* is one iteration of the server's event loop.
 //! - A follower sends *probes* to the leader, and the leader responds to each with an *echo*.
 //! - An echo is *late* after 1.5 s, and *overdue* after 5 s. Both limits grow with the load (see below).
 //! - A follower's own *state* is healthy, suspect or degraded. It starts as healthy, and the steps below change it.

@@ -1,7 +1,4 @@
 //! The state that all components of a member share: the Raft log, the keyspace, and who leads.
-//!
-//! In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//! and undoes them. An entry is *in flight* from its creation until it is applied.
 
 use std::time::Duration;
 

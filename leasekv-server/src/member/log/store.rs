@@ -1,9 +1,6 @@
 //! The member's state machine: applies log entries to the keyspace, and takes snapshots to compact the log.
 //!
 //! A snapshot is a copy-on-write clone of the keyspace, held in memory. This module does not write it to disk.
-//!
-//! An *outcome* is the writes that the leader has recorded by running requests, such as scripts, before logging them. A
-//! large outcome is split into *parts*, one per entry. A *turn* is one iteration of the server's event loop.
 
 use std::sync::Arc;
 

@@ -4,12 +4,9 @@
 //! member of another cluster with the same member IDs, must not do that, or a wrong address could stop a healthy
 //! cluster. So a stranger's response only makes that one connection fail.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
 //! - An *answer* is a peer's response to this member's handshake. It accepts or rejects this member.
-//! - A *lineage* is what a member sends to show which cluster it belongs to: the cluster's random ID, and the origins
-//!   of its own and its peers' data directories (`lineage.rs`). A directory's *origin* is the random ID of its first
-//!   startup.
 
 use super::former;
 use super::handshake::{Handshake, HandshakeResponse, Refusal};

@@ -1,8 +1,4 @@
 //! The handshake and status messages between members. [`frames`](crate::server::process::frames) encodes them.
-//!
-//! A *lineage* is what a member sends to show which cluster it belongs to: the cluster's random ID, and the origins of
-//! its own and its peers' data directories (`lineage.rs`). A directory's *origin* is the random ID of its first
-//! startup.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,4 @@
 //! What a member stores about itself and its peers, beside the log.
-//!
-//! A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
-//! remember the stamp, so that they can detect an older copy of the directory (`history.rs`). A directory's *origin* is
-//! the random ID of its first startup.
 
 use std::collections::BTreeMap;
 

@@ -1,14 +1,8 @@
 //! The [`Peers`] struct, its initialization from stored metadata, and its updates from the Raft state.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
 //! - A *handshake* is the first message on a connection between members. The peer's *answer* accepts or rejects it.
-//! - A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
-//!   remember the stamp, so that they can detect an older copy of the directory (`history.rs`).
-//! - A data directory's *origin* is the random ID of its first startup. It has nothing to do with the origin of a
-//!   forwarded request.
-//! - A *lineage* is what a member sends to show which cluster it belongs to (`lineage.rs`). It contains the cluster's
-//!   random ID, and the origins of the member's own directory and of its peers' directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

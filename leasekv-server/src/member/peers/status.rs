@@ -5,11 +5,8 @@
 //! the stamp of the member's original directory. An operator who has restored an old copy by mistake can therefore put
 //! the right directory back.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
-//!   remember the stamp, so that they can detect an older copy of the directory (`history.rs`).
-//! - The *log time* is the cluster's clock, by which keys expire.
 //! - A *failover* here is a voluntary transfer of the leadership to another voter.
 
 use std::time::Duration;

@@ -7,10 +7,7 @@
 //! | `trying` | runs scripts and other expensive requests in a trial before they are logged |
 //! | `proposer` | decides when the leader creates a log entry, and what it holds |
 //!
-//! A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
-//! [passed on](crate::member::forwarding) to the leader by the member to which its client is connected. In a
-//! [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes, and
-//! undoes them.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 mod proposer;
 mod serving;

@@ -19,16 +19,7 @@
 //!
 //! The leader also creates entries without requests: to renew its lease, to expire keys, and to log the current time.
 //!
-//! Terms:
-//!
-//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
-//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
-//! - A *proposal* is a batch of direct requests that wait for the same log entry.
-//! - The *inbox* is the leader's queue of [forwarded](crate::member::forwarding) requests, which arrive in batches
-//!   called *parcels*.
-//! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
-//!   messages.
-//! - A *turn* is one iteration of the server's event loop.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::collections::VecDeque;
 use std::time::Duration;

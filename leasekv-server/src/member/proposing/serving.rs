@@ -1,12 +1,6 @@
 //! Serves blocked clients while the leader creates an entry.
 //!
-//! Terms:
-//!
-//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
-//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
-//!   where a request begins or ends.
+//! The glossary in `docs/code/tour.md` defines the terms.
 //!
 //! Redis serves a blocked client right after the request that makes its key ready, before any other request can take
 //! the element. To match that, the leader uses a trial for each write to a key on which one of its own clients has a

@@ -1,15 +1,7 @@
 //! Runs the requests for the next log entry in a trial, and turns the outcome into log entries.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
-//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
-//! - A large outcome is split into *parts*, one per entry.
-//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
-//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
-//! - A *proposal* is a batch of direct requests that wait for the same log entry.
-//! - The *inbox* is the leader's queue of [forwarded](crate::member::forwarding) requests, which arrive in batches
-//!   called *parcels*.
 //! - An entry is *in flight* from its creation until it is applied. The keyspace does not have its writes yet. To see
 //!   their effects, a trial can run those writes tentatively before its own requests. This is called *redoing* the
 //!   entry.

@@ -1,14 +1,10 @@
 //! The rules by which the server disconnects clients: after a failover, when this member is cut off from the majority,
 //! when subscribers or client-side caches may have missed updates, and when client buffers use too much memory.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *cluster port* (`--listen`) redirects clients to the leader. The *standalone port* (`--listen-standalone`)
-//!   makes the cluster look like a single Redis server, so its clients never look for the leader.
 //! - To *end a session* is to close a connection after its pending replies are sent. [`close_now`] does not wait for
 //!   those replies.
-//! - A member is *cut off* if it has been without a leader that reaches a majority for so long that its clients should
-//!   try another member.
 //! - *Backpressure* means that the server pauses a client's requests while that client has too many unsent replies.
 
 use std::collections::{BTreeSet, BinaryHeap};

@@ -1,7 +1,4 @@
 //! Closes connections immediately, and releases what the member keeps for them, such as subscriptions and watches.
-//!
-//! *The member* is this server's Raft state machine with its keyspace ([`Member`](crate::member::Member)). A
-//! connection's *index* is its position in the table of [`Connections`].
 
 use std::time::Duration;
 

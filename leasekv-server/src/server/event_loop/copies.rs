@@ -5,8 +5,6 @@
 //! *survey* here. For each member, the leader's response gives the last committed entry on that member's disk. The code
 //! calls this list the *copies*. A `WAIT` for all followers also needs them to apply the writes, and for that the leader
 //! polls the followers.
-//!
-//! A *turn* is one iteration of the event loop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,13 +1,11 @@
 //! The checks that run once a second. They close connections that are dead or stalled, keep client-side caches from
 //! going stale, sample memory usage, follow the memory limit, and warn of unsafe options.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
 //! - A *tick* is one run of these checks. A *turn* is one iteration of the event loop.
 //! - A connection is *stalled* while it has unsent output and no bytes move in either direction. `stuck_since` holds
 //!   the start of that period.
-//! - A member is *cut off* if it has been without a leader that reaches a majority for so long that its clients should
-//!   try another member.
 
 use std::time::Duration;
 

@@ -14,9 +14,6 @@
 //! failed. The server reads nothing during that time, so it does not count the turn's duration towards the timeouts of
 //! peers and clients.
 //!
-//! Below, *the member* is this server's Raft state machine with its keyspace, which does no I/O. The *standalone port*
-//! (`--listen-standalone`) makes the cluster look like a single Redis server.
-//!
 //! A file may use only the files above it in this table.
 //!
 //! | file | contents |

@@ -3,10 +3,6 @@
 //!
 //! A connection that gets output is marked *dirty*. Each *turn* (one iteration of the event loop) writes to all dirty
 //! connections at its end, so the replies of one turn share their system calls.
-//!
-//! *The member* is this server's Raft state machine with its keyspace ([`Member`](crate::member::Member)). It produces
-//! the replies, and the *invalidations* that tell client-side caches (`CLIENT TRACKING`) to drop keys. A connection is
-//! identified by its *index* in the table of connections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

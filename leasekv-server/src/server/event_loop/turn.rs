@@ -3,15 +3,9 @@
 //! A turn has three phases. `Input` waits for socket events, and passes requests and messages to the member. `Step`
 //! lets the member process them. `Output` sends Raft messages, queues disk writes, replies to clients, and runs timers.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - *The member* is this server's Raft state machine with its keyspace ([`Member`](crate::member::Member)). It does no
-//!   I/O. The [`Node`] wraps it with the clocks and the data directory.
 //! - The [`Links`] are this server's outgoing connections to the other members.
-//! - A *long turn* takes [`LONG_TURN`] or more, usually because of an expensive command. Meanwhile, the [`KeepAlive`]
-//!   thread sends heartbeats, so that the other members do not consider this one failed.
-//! - The *standalone port* (`--listen-standalone`) makes the cluster look like a single Redis server. A follower
-//!   forwards the writes of that port's clients to the leader.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};

@@ -5,15 +5,13 @@
 //! thread. The node also derives the member's health from that state: whether it is ready, whether the cluster has a
 //! working leader, and whether this member is cut off from the majority.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - A *working leader* is a leader that can reach a majority.
 //! - A member is *ready* if it can serve clients and also counts towards a quorum, so that another member may be
 //!   stopped, as in a rolling upgrade.
 //! - A member's data is *fresh* if it is at most 5 s old, not counting the network delay of the leader's messages. The
 //!   data is *readable* if it is at most 5 s old even with that delay. Readiness requires fresh data, and `READONLY`
 //!   clients require readable data.
-//! - A *long turn* is one that an expensive command has made slow. A background thread sends heartbeats meanwhile.
 //! - A member has *lost files* if files in its data directory were removed or replaced while it was running, and it
 //!   cannot restore them.
 

@@ -22,15 +22,7 @@
 //! before such writes, and to blocked readers that a write wakes. If unread replies pile up to twice `--max-buffers`
 //! plus 32 MiB, the event loop disconnects the clients with the most unread data.
 //!
-//! Terms:
-//!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
-//! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
-//! - An *expensive read* can take far more time or memory than the size of its request suggests.
-//! - The member *pauses* a client's submitted reads while that client has too many unsent replies. That is separate
-//!   from a paused connection, from which the server reads no more requests.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::time::Duration;
 

@@ -1,12 +1,9 @@
 //! The connections that were opened by clients and other members.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
 //! - A *slot* is a connection's place under one of the connection limits. It is unrelated to the connection's index in
 //!   the table, and to Redis Cluster's hash slots.
-//! - An *operator* is an administrator or a command-line tool that connects to `--listen`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

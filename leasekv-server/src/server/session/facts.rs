@@ -1,15 +1,7 @@
 //! The facts about the server on which the admission of a request depends. They are behind a trait, so that `admission`
 //! can be tested without a running server.
 //!
-//! Terms:
-//!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
-//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
-//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
-//! - A *catch-up read* is a dummy read that the server submits as a barrier. Once it is answered, this member has
-//!   applied every entry that was committed before the read.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use super::client::Client;
 use super::commands::submitting;

@@ -9,16 +9,13 @@
 //! 4. No other running process is connected under the same member ID. Otherwise two processes could vote as one member.
 //! 5. The sender's data directory passes the checks in `member::peers`. For example, it must not be an outdated copy.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
 //! - The *hello* is the first frame from a member, with the sender's ID, cluster ID and password. The same frame also
 //!   holds a `Handshake`, which describes the sender's data directory.
 //! - A *stranger* is a member of another cluster that has the same member IDs.
-//! - A handshake's *lineage* holds the random IDs by which strangers are recognized.
 //! - `member recover` is the disaster recovery tool that turns one member into a new cluster. The other members of the
 //!   old cluster are *former members*.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
 
 use std::net::SocketAddr;
 

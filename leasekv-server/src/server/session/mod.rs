@@ -23,7 +23,7 @@
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
 //!
-//! The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 mod admission;
 pub(crate) mod client;

@@ -7,15 +7,10 @@
 //! 4. The decision is carried out. A held request is not consumed: it stays in the input, and is parsed and decided
 //!    again when the client no longer has to wait.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
 //! - `ONCE token command` is leasekv's wrapper that runs a write at most once. A retry with the same token gets the
 //!   stored reply.
-//! - A *catch-up read* is a dummy read that the server submits as a barrier. Once it is answered, this member has
-//!   applied every entry that was committed before the read.
-//! - An *expensive read* can take far more time or memory than the size of its request suggests.
 
 use std::mem::take;
 use std::time::Duration;

@@ -12,7 +12,7 @@
 //!
 //! Invalidations go into the same stream as the replies, always after the replies that they invalidate.
 //!
-//! The leader may run requests in a *trial*, and log only the resulting writes, the *outcome*. Such a *tried* request
+//! For a request that has had a [trial](crate::redis::keyspace::trial), the log has only the outcome. Such a *tried* request
 //! is not in the log itself, so the three steps happen when its writes are applied. A request's writes are identified
 //! by their byte range in the outcome. Its reply is sent only when the whole outcome is applied, so the invalidations
 //! are held back until then.

@@ -14,14 +14,8 @@
 //! | `wait` | its unanswered `WAIT` |
 //! | this one | [`Client`], which keeps the replies in order |
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
-//! - An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
-//! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
-//! - An *expensive read* can take far more time or memory than the size of its request suggests.
 //! - A *named user* is a user from `--users-file`.
 
 mod replying;

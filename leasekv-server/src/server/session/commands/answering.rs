@@ -1,8 +1,5 @@
 //! Answers the commands about connections, the server and the cluster. They never change keys, so the server answers
 //! them itself, without the Raft log. This file only selects the handler for each command.
-//!
-//! The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards requests
-//! to the leader instead of redirecting clients.
 
 use super::caller::Caller;
 use super::{

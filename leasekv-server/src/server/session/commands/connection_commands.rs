@@ -1,11 +1,6 @@
 //! Commands about client connections: `HELLO`, `RESET` and `CLIENT`.
 //!
-//! Terms:
-//!
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
-//! - A member is *cut off* if it is not connected to a majority, and has gone for a while without a leader that can
-//!   reach a majority.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,6 +1,4 @@
 //! Routes an admitted request: queues it in the client's transaction, submits it to the member, or answers it directly.
-//!
-//! The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 
 use super::caller::Caller;
 use super::submitting::submit;

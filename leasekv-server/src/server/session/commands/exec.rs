@@ -4,9 +4,8 @@
 //! here first, and each is replaced in the transaction by its finished reply, in the internal form `ECHO "" reply`. The
 //! keyspace copies that reply to the right position in the result of `EXEC`.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 //! - To *pack* a command is to encode it as the Raft log stores it.
 //! - *Tracking* is Redis' client-side caching (`CLIENT TRACKING`).
 

@@ -1,10 +1,8 @@
 //! The `INFO` command. It reports the Redis fields that have a meaningful value in this server, plus some that only
 //! leasekv has.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
 //! - `mode` is the value of `redis_mode` for this client: `standalone`, `cluster` or `sentinel`.
 
 use std::fmt::{self, Display, Write};

@@ -37,14 +37,11 @@
 //! learner sends `MOVE` if no entries have arrived from the leader, because the learner may have joined with a wrong
 //! address. In both requests, `cluster` is the sender's cluster ID, which must match the receiver's.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - A *goal* is the membership that a request asks for. The leader works towards it one configuration change at a
-//!   time.
 //! - A *checkpoint* is a log entry at which every member keeps a snapshot of its keys, so that all members are compared
 //!   at the same index.
 //! - A *bucket* is a group of keys, chosen by hash.
-//! - A peer is *linked* if it and this member are connected in both directions.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -30,11 +30,7 @@
 //! | `auditing` | logs who sent a flush, or a change of settings, functions or members |
 //! | `dispatch` | queues, submits or answers a request |
 //!
-//! Terms:
-//!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 mod answering;
 mod auditing;

@@ -3,11 +3,7 @@
 //! The leader looks up the script of an `EVALSHA`. If the script is cached only at the client's member, for example
 //! because an `EVAL_RO` ran there, that member rewrites the request to `EVAL`.
 //!
-//! Terms:
-//!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use std::sync::Arc;
 

@@ -7,13 +7,7 @@
 //! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
 //! would answer with a redirect, which only Redis Cluster clients understand.
 //!
-//! Terms:
-//!
-//! - A *working leader* is a leader that can reach a majority, as far as this member can tell.
-//! - A member is *cut off* if it is not connected to a majority, and has been without a working leader for a while.
-//! - A peer is *linked* if it and this member are connected in both directions.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use super::caller::Caller;
 use super::cluster::{self, NodeInfo};

@@ -5,12 +5,8 @@
 //! counts towards `--max-buffers` until the reply exists, so that a pipeline of short requests with long replies is
 //! slowed down before it exhausts the memory.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *cluster port* (`--listen`) redirects clients to the leader with `MOVED`. The *standalone port*
-//!   (`--listen-standalone`) looks like a single Redis server, and forwards requests to the leader.
-//! - An *expensive read* can take far more time or memory than the size of its request suggests.
 //! - A request's *interest* says what the member must record for `CLIENT TRACKING` and `MONITOR` while it runs the
 //!   request.
 

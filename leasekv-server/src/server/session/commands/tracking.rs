@@ -1,9 +1,8 @@
 //! Client-side caching: `CLIENT TRACKING`, `CLIENT CACHING` and related commands, and the delivery of invalidation
 //! messages. The member decides which keys to invalidate.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 //! - A *tracker* is a client that has tracking on.
 //! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.
 

@@ -7,11 +7,7 @@
 //! runs. So `WATCH` is a write, which stores its keys under a random ID. `EXEC` repeats the client's `WATCH` requests
 //! with their IDs, and the keyspace checks that those watches are still intact.
 //!
-//! Terms:
-//!
-//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
+//! The glossary in `docs/code/tour.md` defines the terms.
 
 use super::caller::Caller;
 use super::{channels, submitting};

@@ -1,9 +1,7 @@
 //! The commands `AUTH` and `ACL`. Users are defined in `--users-file`, so `ACL` has only subcommands that read them.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
 //! - The *members' password* is the password of `--listen`, which members also use with each other.
 
 use super::caller::Caller;

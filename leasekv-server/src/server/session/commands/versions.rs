@@ -5,11 +5,8 @@
 //! different times. A client that has seen the switch at one member must not get an error from another member that lags
 //! behind. So a member that may have missed the switch first catches up, or leaves the decision to the leader.
 //!
-//! Terms:
+//! Terms, besides those in the glossary of `docs/code/tour.md`:
 //!
-//! - The *log version* is the version of the Raft log's contents. Each version adds commands or features.
-//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
-//!   requests to the leader instead of redirecting clients.
 //! - A member has *caught up* once it has applied every entry that was committed when the request arrived.
 
 use crate::redis::{Error, LogVersion, Spec};
