@@ -38,7 +38,6 @@ const OPTIONS: [&str; 16] = [
     "nx exat 99999999999999",
     "nomkstream",
     "fxx",
-    "fxx",
     "fnx",
     "2",
 ];
@@ -56,6 +55,8 @@ fn random_write(writes: &mut RandomWrites) -> (usize, Vec<String>) {
     let (random, key) = (&mut writes.random, words.get(1).cloned().unwrap_or_default());
     let options = OPTIONS.choose(random).expect("some").split(' ').map(str::to_owned);
     match random.random_range(0..10) {
+        5 | 6 if words[0] == "zadd" => words.insert(2, "xx".into()),
+        5 | 6 if words[0] == "hsetex" => words.insert(2, "fxx".into()),
         0 if words.len() > 2 => drop(words.splice(2..2, options)),
         1 | 2 | 4 if words[0].contains("set") => words.extend(options),
         3 => words = vec!["pexpire".into(), key, random.random_range(1..30).to_string()],
