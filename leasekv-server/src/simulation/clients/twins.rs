@@ -164,7 +164,9 @@ impl Twins {
         let pipeline: Vec<Request> = lines.iter().map(|line| self.request(1, line)).collect();
         let manner = [Manner::Whole, Manner::Whole, Manner::Split, Manner::Lazy][cluster.rng.random_range(0..4)];
         cluster.send(connections[1], &pipeline, manner);
-        if !lines.contains(&"BLPOP @l 0.01") && cluster.rng.random_bool(0.2) {
+        // The script of a closed connection is dropped if another one reaches the time limit, as those of a crowd do.
+        let may_be_dropped = cluster.plan.has_deadlines && lines.iter().any(|line| line.starts_with("EVAL"));
+        if !lines.contains(&"BLPOP @l 0.01") && !may_be_dropped && cluster.rng.random_bool(0.2) {
             cluster.half_close(connections[1]);
         }
         self.pair = Some(Pair { lines, answered, connections, sent: 0, stage: Stage::Talking });
