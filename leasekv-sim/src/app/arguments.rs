@@ -231,8 +231,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE", conflicts_with = "seeds", help_heading = "Traces and reports")]
     pub(super) trace: Option<PathBuf>,
 
-    /// Draw everything that happened into FILE, an HTML page; several tests get a page each, and
-    /// --seeds writes one page for all runs
+    /// Draw everything that happened into FILE, an HTML page; several tests get a page each, which
+    /// FILE lists, and --seeds writes one page for all runs
     #[arg(long, value_name = "FILE", help_heading = "Traces and reports")]
     pub(super) report: Option<PathBuf>,
 

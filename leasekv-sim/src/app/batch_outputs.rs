@@ -36,7 +36,7 @@ impl Summary<'_> {
         self.sweeps.iter().map(|sweep| sweep.samples.len()).sum()
     }
 
-    fn allowed_in(&self, target: &OutputFile) -> Cow<'_, [Sweep]> {
+    pub(super) fn allowed_in(&self, target: &OutputFile) -> Cow<'_, [Sweep]> {
         if target.allows_source { Cow::Borrowed(self.sweeps) } else { Cow::Owned(without_source::sweeps(self.sweeps)) }
     }
 

@@ -23,6 +23,7 @@
 //! | `check` | `--check`: checks a history file |
 //! | `disk` | `--disk`: describes a replica's directory |
 //! | `trace_files` | writes traces and HTML pages, and converts a trace to a page |
+//! | `report_index` | writes the page that lists a suite's reports |
 //! | `selection` | turns the TEST arguments into a list of tests |
 //! | `configs` | finds the config for a name or a path |
 //! | `pattern` | matches names and paths with patterns such as `crash-*` |
@@ -54,6 +55,7 @@ pub(crate) mod plan;
 pub(crate) mod prepare;
 pub(crate) mod program;
 pub(crate) mod replay;
+mod report_index;
 pub(crate) mod runner;
 pub(crate) mod seeds;
 mod selection;

@@ -157,6 +157,11 @@ impl Written {
         }
     }
 
+    /// Whether the file at `path` was written.
+    pub(super) fn has(&self, path: &Path) -> bool {
+        self.files.iter().any(|(_, it)| it == path)
+    }
+
     /// Merges the files and errors of `other` into `self`.
     pub(crate) fn merge(&mut self, other: Written) {
         self.errors.extend(other.errors);

@@ -10,6 +10,7 @@ use super::baseline::Baseline;
 use super::output_files::OutputFile;
 use super::program;
 use super::replay;
+use super::report_index::ReportIndex;
 use super::trace_files::TraceFiles;
 use crate::config::Config;
 use crate::config::suite::{TESTS, Test};
@@ -168,6 +169,8 @@ pub(crate) struct BatchOutputs {
     pub json: Option<OutputFile>,
     /// The file for the HTML page about all runs.
     pub report: Option<OutputFile>,
+    /// The index of the tests' pages, if each test of a suite has its own.
+    pub index: Option<ReportIndex>,
     /// The optional result files for the grading service Gradescope and for CI systems.
     pub grades: Grades,
     /// The earlier results with which the new ones are compared.

@@ -15,6 +15,7 @@ use super::output_files::{self, OutputFile};
 use super::overwriting;
 use super::plan::{BatchOutputs, Grades, Plan, ReplicaMode, Task};
 use super::program;
+use super::report_index::ReportIndex;
 use super::selection::{self, Selected, Selection};
 use super::trace_files::TraceFiles;
 use crate::config::{Config, repeated_keys};
@@ -61,7 +62,7 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
     ];
     let once = [
         ("--json", options.json.as_ref()),
-        ("--report", options.report.as_ref().filter(|_| is_sweep)),
+        ("--report", options.report.as_ref().filter(|_| is_sweep || is_suite)),
         ("--gradescope", options.gradescope.as_ref()),
         ("--junit", options.junit.as_ref()),
     ];
@@ -77,11 +78,15 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
         refuse_same_file(&once.chain(wanted).collect::<Vec<_>>())?;
     }
     let is_stand_in = options.replica.is_none() && program::chosen(None).is_none();
-    let outputs = BatchOutputs {
+    let mut outputs = BatchOutputs {
         report: check_writable("--report", once[1].1, options)?,
         caveat: if is_stand_in { STAND_IN } else { "" },
         ..batch_outputs_with(options, false)?
     };
+    if let (Some(target), Some(path)) = (outputs.report.take_if(|_| !is_sweep), &options.report) {
+        let pages = tasks.iter().map(|task| (task.config.name.clone(), of_task(path, task)));
+        outputs.index = Some(ReportIndex::new(target, pages.collect()));
+    }
     if let Some((_, points)) = &outputs.grades.gradescope {
         for task in &tasks {
             points.of(&task.config.name)?;
@@ -96,7 +101,8 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
         let [history, trace, report] =
             per_task.map(|(name, path)| check_writable(name, path.map(|path| of_task(path, task)).as_ref(), options));
         task.history = history?;
-        task.trace_files = TraceFiles { trace: trace?, report: report?, term_key: options.term_key.clone() };
+        let index = outputs.index.as_ref().and_then(ReportIndex::link);
+        task.trace_files = TraceFiles { trace: trace?, report: report?, term_key: options.term_key.clone(), index };
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
@@ -152,6 +158,7 @@ fn batch_outputs_with(options: &Options, with_report: bool) -> Result<BatchOutpu
     Ok(BatchOutputs {
         json: check_writable("--json", options.json.as_ref(), options)?,
         report: check_writable("--report", options.report.as_ref().filter(|_| with_report), options)?,
+        index: None,
         grades: Grades {
             gradescope: check_writable("--gradescope", options.gradescope.as_ref(), options)?
                 .zip(Some(points(options)?)),

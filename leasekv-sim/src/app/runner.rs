@@ -211,6 +211,9 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     if let Some(target) = plan.outputs.report {
         written.note("report", batch.write_page(target));
     }
+    if let Some(index) = plan.outputs.index {
+        index.write(&batch, &plan.replicas.description(), &mut written);
+    }
     batch.write_grades(plan.outputs.grades, &mut written);
     if let Some(baseline) = plan.outputs.baseline {
         let diff = baseline.diff(&sweeps);

@@ -17,6 +17,8 @@ pub(crate) struct TraceFiles {
     pub report: Option<OutputFile>,
     /// The name of the JSON field that holds the Raft term in the replicas' messages.
     pub term_key: String,
+    /// The file name of the suite's index, to which the page links.
+    pub index: Option<String>,
 }
 
 impl TraceFiles {
@@ -32,7 +34,7 @@ impl TraceFiles {
             written.note("trace", target.write(|to| file::write(&trace, to)));
         }
         if let Some(target) = self.report {
-            written.note("report", write_page(target, trace, code, &self.term_key));
+            written.note("report", write_page(target, trace, code, &self.term_key, self.index.as_deref()));
         }
     }
 }
@@ -46,8 +48,9 @@ fn write_page(
     trace: &Trace,
     code: Option<Code<'_>>,
     term_key: &str,
+    index: Option<&str>,
 ) -> Result<Option<PathBuf>, String> {
-    let page = page::with_code(&allowed_in(&target, trace), term_key, code.filter(|_| target.allows_source));
+    let page = page::with_code(&allowed_in(&target, trace), term_key, code.filter(|_| target.allows_source), index);
     target.write(|to| to.write_all(page.as_bytes()))
 }
 
@@ -56,5 +59,5 @@ fn write_page(
 pub(super) fn draw(from: &Path, to: OutputFile, term_key: &str) -> Result<Option<PathBuf>, String> {
     let trace = file::read(input::open(from)?);
     let trace = trace.map_err(|error| format!("{}: {error}", input::name(from)))?;
-    write_page(to, &trace, None, term_key)
+    write_page(to, &trace, None, term_key, None)
 }

@@ -62,6 +62,9 @@ struct Data<'a> {
     /// A Python program's source and variables.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<&'a RawValue>,
+    /// The file name of the suite's index, which is in the same folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<&'a str>,
 }
 
 /// A table of messages, stored by column: message `i` is `from[i]`, `to[i]`, and so on. Senders, receivers, message
@@ -133,11 +136,11 @@ struct Budget {
 }
 
 /// Converts a trace to the JSON for its HTML page. `term_key` names the message field that holds the Raft term.
-pub(super) fn to_json(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -> String {
+pub(super) fn to_json(trace: &Trace, term_key: &str, code: Option<Code<'_>>, index: Option<&str>) -> String {
     let program = code.map(|it| to_raw_value(&it.to_json()).expect("plain data can be written to memory"));
     let mut budget = INITIAL_BUDGET;
     loop {
-        let data = to_json_within(trace, term_key, code.zip(program.as_deref()), budget);
+        let data = to_json_within(trace, term_key, code.zip(program.as_deref()), index, budget);
         if super::size(&data) <= MAX_BYTES || budget.messages <= MIN_MESSAGES {
             return data;
         }
@@ -152,7 +155,13 @@ pub(super) fn to_json(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -> 
 }
 
 /// `code` comes with its [`Code::to_json`].
-fn to_json_within(trace: &Trace, term_key: &str, code: Option<(Code<'_>, &RawValue)>, budget: Budget) -> String {
+fn to_json_within(
+    trace: &Trace,
+    term_key: &str,
+    code: Option<(Code<'_>, &RawValue)>,
+    index: Option<&str>,
+    budget: Budget,
+) -> String {
     let parties: Vec<Id> = trace.start.replicas.iter().chain(&trace.start.clients).copied().collect();
     let number: HashMap<Id, i32> = parties.iter().copied().zip(0..).collect();
     let party = |id: Id| number.get(&id).copied().unwrap_or(-1);
@@ -193,6 +202,7 @@ fn to_json_within(trace: &Trace, term_key: &str, code: Option<(Code<'_>, &RawVal
         notes: &trace.notes,
         violations: &trace.violations,
         code: code.map(|(_, program)| program),
+        index,
     };
     serde_json::to_string(&data).expect("plain data can be written to memory")
 }
@@ -494,7 +504,7 @@ mod tests {
             "aaabcdea".chars().zip(0..).map(|(kind, number)| Message { number, ..message(kind.to_string()) });
         trace.messages = messages.collect();
         let budget = Budget { messages: 2, ..INITIAL_BUDGET };
-        let data: Value = serde_json::from_str(&to_json_within(&trace, "term", None, budget)).unwrap();
+        let data: Value = serde_json::from_str(&to_json_within(&trace, "term", None, None, budget)).unwrap();
         assert_eq!(data["bands"].to_string(), "[]");
         assert_eq!(data["messages"]["number"].to_string(), "[0,3,4,5]");
     }

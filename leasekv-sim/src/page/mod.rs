@@ -1,4 +1,4 @@
-//! Creates a self-contained HTML page about one run, or about many runs.
+//! Creates a self-contained HTML page about one run or about many runs, or the index of a suite's pages.
 //!
 //! The page's text, style and scripts are in `assets`. This module adds the data and combines everything into one file.
 //!
@@ -11,10 +11,12 @@
 //! | `variables` | a Python program's variables over time |
 //! | `legible` | writes source and values as one visible line |
 //! | `sweep` | the data of a page about many runs |
+//! | `index` | the data of the index of a suite's pages |
 //! | `assets/model.js` | the run's data for the other scripts: replicas' states over time, the messages of a request |
 //! | `assets/selection.js` | the filter, the followed requests and the selection, as one state |
 //! | `assets/reigns.js` | who led when, also at the same time |
 //! | `assets/theme.js` | colours, dashes and shapes for light and dark mode |
+//! | `assets/grades.js` | the words for verdicts and grades |
 //! | `assets/lanes.js` | the lanes of the diagram: roles, leases, commits, partitions |
 //! | `assets/bands.js` | bands of messages, and marks for lines of output |
 //! | `assets/diagram.js` | the space-time diagram |
@@ -28,6 +30,7 @@
 //! | `assets/story.js` | the verdict as text |
 //! | `assets/page.js` | filters, details and keyboard control |
 //! | `assets/sweep.js` | distributions and worst seeds of many runs |
+//! | `assets/index.js` | the table of a suite's tests |
 //!
 //! This module uses only a [`Trace`], what was seen inside Python replicas, or the results of many runs. It must never
 //! write a file.
@@ -35,19 +38,23 @@
 mod bands;
 mod code;
 mod data;
+mod index;
 mod legible;
 mod printed;
 mod sweep;
 mod variables;
 
 pub(crate) use code::Code;
+pub(crate) use index::IndexEntry;
 
 use crate::trace::Trace;
+use crate::verdict::causes::plural;
 use crate::verdict::samples::Sweep;
 
 const STYLE: &str = include_str!("assets/style.css");
-const RUN_SCRIPTS: [&str; 16] = [
+const RUN_SCRIPTS: [&str; 17] = [
     include_str!("assets/theme.js"),
+    include_str!("assets/grades.js"),
     include_str!("assets/reigns.js"),
     include_str!("assets/model.js"),
     include_str!("assets/selection.js"),
@@ -65,22 +72,30 @@ const RUN_SCRIPTS: [&str; 16] = [
     include_str!("assets/page.js"),
 ];
 const SWEEP_SCRIPTS: [&str; 2] = [include_str!("assets/theme.js"), include_str!("assets/sweep.js")];
+const INDEX_SCRIPTS: [&str; 3] =
+    [include_str!("assets/theme.js"), include_str!("assets/grades.js"), include_str!("assets/index.js")];
 
-/// Creates the HTML page for one run, with the source and the variables of a Python program, if given.
-pub(crate) fn with_code(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -> String {
+/// Creates the HTML page for one run, with the source and the variables of a Python program, if given. `index`
+/// is the file name of the suite's index, if the page belongs to one.
+pub(crate) fn with_code(trace: &Trace, term_key: &str, code: Option<Code<'_>>, index: Option<&str>) -> String {
     let name = trace.start.config["name"].as_str().unwrap_or("a run");
     let title = format!("{name}, seed {}", trace.start.seed);
-    assemble(&title, &data::to_json(trace, term_key, code), &RUN_SCRIPTS)
+    assemble(&title, &data::to_json(trace, term_key, code, index), &RUN_SCRIPTS)
 }
 
 /// Creates the HTML page that summarises many runs. `sweeps` holds the results for each config. `planned` is the number
 /// of runs that the user asked for, including any that were skipped after an interrupt.
 pub(crate) fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
-        [one] => format!("{}, {}", one.config, crate::verdict::causes::plural(one.samples.len() as u64, "run")),
+        [one] => format!("{}, {}", one.config, plural(one.samples.len() as u64, "run")),
         _ => format!("{} configs", sweeps.len()),
     };
     assemble(&title, &sweep::to_json(sweeps, planned), &SWEEP_SCRIPTS)
+}
+
+/// Creates the HTML page that lists a suite's tests, and links to their pages.
+pub(crate) fn index(tests: &[IndexEntry<'_>], program: &str, at_a_time: usize) -> String {
+    assemble(&plural(tests.len() as u64, "test"), &index::to_json(tests, program, at_a_time), &INDEX_SCRIPTS)
 }
 
 /// Assembles a page. `data` is JSON.

@@ -12,7 +12,7 @@ const MAX_VALUES: usize = 2_000;
 const WORST_SEEDS: usize = 5;
 const MAX_FAILURES: usize = 50;
 /// The longest description of a failure, in characters.
-const MAX_FAILURE_CHARACTERS: usize = 2_000;
+pub(super) const MAX_FAILURE_CHARACTERS: usize = 2_000;
 
 /// Converts the results of a batch of runs to JSON. `planned` is the number of runs that were requested.
 pub(super) fn to_json(sweeps: &[Sweep], planned: u64) -> String {

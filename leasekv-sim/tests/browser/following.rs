@@ -181,3 +181,71 @@ fn the_keyboard_leads_to_a_step_and_back() {
     }
     assert_eq!(browser.console_errors(), json!([]));
 }
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn a_jump_removes_a_filter_only_if_it_hides_the_target() {
+    let (browser, played) = open();
+    let without_states: Vec<Value> = played.lines.iter().filter(|line| line["event"] != "state").cloned().collect();
+    for page in [played.page(), played.render(&without_states)] {
+        browser.open(&page);
+        for kind in ["vote", "vote_response"] {
+            browser.click(&format!("[data-kind={kind}]"));
+            browser.click(".event.election");
+            assert!(hides_nothing(&browser) && browser.text("#showing") == NOTHING_CHOSEN, "{kind} in {page:?}");
+        }
+
+        // Whoever hides the appends to see the votes keeps that filter, at each election.
+        browser.click("[data-kind=append]");
+        let elections = "document.querySelectorAll('.event.election')";
+        assert!(browser.number(&format!("{elections}.length")) >= 2.0);
+        browser.run(&format!("{elections}.forEach((it) => it.click())"));
+        assert!(browser.text("#showing").starts_with("Filter: without append."), "{page:?}");
+    }
+
+    // A jump that is not about certain messages leaves no empty diagram either.
+    for jump in [".event.fault", "#story li:first-child .link"] {
+        browser.run("document.querySelectorAll('[data-kind]:checked').forEach((it) => it.click())");
+        browser.click(jump);
+        assert!(hides_nothing(&browser) && drawn(&browser)[1].as_u64() > Some(0), "{jump}");
+    }
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn an_election_lists_its_voters() {
+    let (browser, played) = open();
+    let elections: Vec<&Value> = played.events("state").filter(|line| line["role"] == "leader").collect();
+    assert!(elections.len() >= 2);
+    let row = |name: &str| -> Vec<String> {
+        let facts = browser.text("#panel .facts");
+        let ids = facts.lines().filter_map(|line| line.strip_prefix(name)).flat_map(|ids| ids.split(", "));
+        ids.map(str::to_owned).collect()
+    };
+    for (position, won) in elections.into_iter().enumerate() {
+        let (winner, time) = (won["replica"].as_str().unwrap(), won["time_ns"].as_u64().unwrap());
+        let term = played.state_at(winner, time, "term");
+        let is_vote = |line: &&Value| {
+            let (replica, time) = (line["replica"].as_str().unwrap(), line["time_ns"].as_u64().unwrap());
+            played.state_at(replica, time, "term") == term && played.state_at(replica, time, "vote") == winner
+        };
+        let changes = played.events("state").filter(|line| !line["term"].is_null() || !line["vote"].is_null());
+        let votes: Vec<&str> = changes.filter(is_vote).map(|line| line["replica"].as_str().unwrap()).collect();
+        browser.run(&format!("document.querySelectorAll('.event.election')[{position}].click()"));
+        assert!(row("voters ").len() >= 3, "a majority has voted by then");
+        assert_eq!([row("voters "), row("later voters ")].concat(), votes);
+    }
+    browser.screenshot("voters");
+    let voter = browser.text("#panel .facts .link:nth-of-type(2)");
+    browser.click("#panel .facts .link:nth-of-type(2)");
+    assert!(browser.text("#panel h2").starts_with(&voter) && row("voters ").is_empty());
+
+    // A replica may report its role and its term, but not its vote.
+    let mut lines = played.lines.clone();
+    lines.iter_mut().for_each(|line| _ = line.as_object_mut().unwrap().remove("vote"));
+    browser.open(&played.render(&lines));
+    browser.click(".event.election");
+    assert!(row("role ") == ["leader"] && row("voters ").is_empty());
+    assert_eq!(browser.console_errors(), json!([]));
+}

@@ -112,3 +112,20 @@ fn a_failed_run_opens_where_it_failed() {
     assert!((11e9..12e9).contains(&from) && to > 12e9 && to <= 13e9, "{from} to {to}");
     assert_eq!(browser.console_errors(), json!([]));
 }
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn only_the_numbers_of_requests_are_links() {
+    let browser = Browser::start();
+    let played = FinishedRun::new("configs/simple-1.json", 1);
+    let mut lines = played.lines.clone();
+    let end = lines.last_mut().unwrap();
+    let text = r#"put #1 (#2), but not #99999, x#3, "a #4" or `a #5`"#;
+    end["passed"] = json!(false);
+    end["results"]["causes"] = json!([{"text": text}, {"kind": "crash", "text": "ValueError: bad entry #6"}]);
+    browser.open(&played.render(&lines));
+    assert_eq!(browser.text("#story .cause"), format!("✗ {}", text.replace('`', "")));
+    let links = browser.run("return [...document.querySelectorAll('.cause .link')].map((it) => it.textContent)");
+    assert_eq!(links, json!(["#1", "#2"]));
+    assert_eq!(browser.console_errors(), json!([]));
+}

@@ -10,18 +10,18 @@ use tempfile::TempDir;
 use super::traces::simulator;
 use super::webdriver::Browser;
 
-const STORES: &str = "self.values[key] = value";
+pub(super) const STORES: &str = "self.values[key] = value";
 const RETURNS: &str = "return self.values[key]";
 const SENDS_COPY: &str = r#"self.send("FFFF", "copy","#;
 const CUTS_THE_VALUE: (&str, &str) = (STORES, "self.values[key] = value[:4]");
-const CRASHES_AT_THE_GET: (&str, &str) = (RETURNS, "return self.values[key.lower()]");
+pub(super) const CRASHES_AT_THE_GET: (&str, &str) = (RETURNS, "return self.values[key.lower()]");
 
 /// A copy of the program, with the files that the bench has written about it.
-struct Program(TempDir);
+pub(super) struct Program(TempDir);
 
 impl Program {
     /// Replaces texts, each in the file that has it.
-    fn with(edits: &[(&str, &str)]) -> Program {
+    pub(super) fn with(edits: &[(&str, &str)]) -> Program {
         let program = Program(tempfile::tempdir().unwrap());
         for name in ["replica.py", "store.py"] {
             let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser/program").join(name);
@@ -32,16 +32,16 @@ impl Program {
         program
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
     /// Runs the bench, and returns its output. `@` in the arguments stands for the program's directory.
-    fn bench(&self, arguments: &str) -> String {
+    pub(super) fn bench(&self, arguments: &str) -> String {
         let directory = format!("{}/", self.0.path().display());
         let arguments: Vec<String> = arguments.split(' ').map(|it| it.replace('@', &directory)).collect();
         let output = simulator(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
@@ -130,7 +130,7 @@ fn the_links_of_a_cause_bring_their_moment_into_view() {
     }
 
     // The first link names the line that no longer runs, and not the line of the excerpt.
-    browser.click("#story .link");
+    browser.click("#story .link:not(.request)");
     program.assert_marked(&browser, "replica.py", "self.commit_index = index");
     assert!(browser.text("#variables h3").starts_with("Variables of 0002 at 11.99"));
 
@@ -196,7 +196,7 @@ fn a_message_opens_its_line_and_the_variables_of_that_moment() {
     assert_eq!(browser.text(&format!("{} td", row("self.id"))), "'0001'");
     assert_eq!(changed(&browser), json!(["message", "self.store.puts", "self.store.values"]));
 
-    browser.click("#story .seen .link");
+    browser.click("#story .seen .link:not(.request)");
     program.assert_marked(&browser, "replica.py", "value=self.store.get(");
 
     // The keyboard leads to the source, through the messages, and back.

@@ -128,7 +128,7 @@ impl Browser {
 
     /// Opens a file and waits until it is drawn.
     pub(crate) fn open(&self, file: &Path) {
-        let url = format!("file://{}", file.display());
+        let url = format!("file://{}", file.display()).replace('%', "%25").replace('#', "%23").replace('?', "%3F");
         self.post("/url", json!({ "url": url }));
         assert_eq!(self.run("return !!window.leasekv"), true, "the page works");
         self.await_drawn();

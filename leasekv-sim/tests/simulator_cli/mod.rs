@@ -3,7 +3,7 @@
 //! Most tests in real time use the minimal program `echo_replica`, or a small script, as the replica. Tests in virtual
 //! time use the built-in replica.
 
-mod bench;
+pub(crate) mod bench;
 mod course_fidelity;
 mod draws;
 mod endings;

@@ -84,6 +84,30 @@ fn several_tests_have_the_outputs_of_all() {
 }
 
 #[test]
+fn the_index_of_the_reports_is_an_output_like_the_others() {
+    let bench = with_configs(&["other.json"]);
+    let line = "run short.json other.json --virtual --seed 1 --report";
+    // The command can be repeated, and several seeds have one page for all runs instead.
+    for _ in 0..2 {
+        let output = shell(&bench, &format!("{line} r.html"));
+        assert!(stdout(&output).contains("Wrote r.html (index of the reports)\n"), "{output:?}");
+    }
+    let output = shell(&bench, "run short.json other.json --virtual --seeds 2 --report r.html");
+    assert!(stdout(&output).ends_with("\nWrote r.html (report)\n"), "{output:?}");
+
+    for (arguments, said) in [
+        ("out --json out", "out: --json and --report need different files"),
+        ("h.short --history h", "h.short: --report and --history need different files"),
+        ("other.json", "other.json: --report would overwrite "),
+        ("missing/r.html", "missing/r.html cannot be written"),
+    ] {
+        let output = shell(&bench, &format!("{line} {arguments}"));
+        assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(2), ""), "{arguments}");
+        assert!(stderr(&output).starts_with(&format!("error: {said}")), "{}", stderr(&output));
+    }
+}
+
+#[test]
 fn a_selection_with_a_mistake_plays_nothing() {
     let bench = with_configs(&["mine/put.json"]);
     for (tests, said) in [

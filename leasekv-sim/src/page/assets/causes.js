@@ -5,19 +5,37 @@ L.causes = (model, hooks) => {
   const { el } = L;
   const results = data.end.results ?? {};
   const causes = Array.isArray(results.causes) ? results.causes : [];
-  const link = (time, text, replica) => el("button", { class: "link", onclick: () => hooks.goToTime(time, replica) }, text);
-  const request = (id) => (id !== undefined && model.requests.has(id)
-    ? [" ", el("button", { class: "link", onclick: () => hooks.followRequest(id) }, `#${id}`)] : []);
+  const link = (time, text, replica, target) => el("button", { class: "link", onclick: () => hooks.goToTime(time, replica, target) }, text);
+  const requestLink = (id, ids = [id]) => el("button", {
+    class: "link request", title: `Follow ${ids.map((it) => `#${it}`).join(" and ")}`, onclick: () => hooks.followRequests(ids),
+  }, `#${id}`);
+  const request = (id) => (model.requests.has(id) ? [" ", requestLink(id)] : []);
+
+  // Splits a text at the requests' numbers, and at quotes, whose numbers are the replica's own.
+  const atNumbers = (text) => String(text).split(/(`[^`]*`|"(?:[^"\\]|\\.)*"|(?<![^\s(])#\d+\b)/);
+  const idOf = (part) => (/^#\d+$/.test(part) && model.requests.has(Number(part.slice(1))) ? Number(part.slice(1)) : undefined);
+  const namedIn = (text) => [...new Set(atNumbers(text).flatMap((part) => idOf(part) ?? []))];
+  const keyOf = (id) => model.attempts.key[model.requests.get(id).attempts[0]];
+  // A text that names several requests to one key compares them, as it does with a get and the put that it missed. So
+  // they are shown together.
+  const withSameKey = (id, text) => namedIn(text).filter((other) => keyOf(other) === keyOf(id));
+  // These causes repeat what the replica has printed, without quotes.
+  const isEnding = (cause) => ["crash", "crash_at_start", "hang"].includes(cause.kind);
 
   // The evidence for a wrong value is its story, which ends with what the cause has said already.
   const isWrongValue = (cause) => ["incorrect", "not_linearizable"].includes(cause.kind)
     && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
 
   // Links the lines of the program that a text names. `moment` is the `replica` and the `time_ns` that the text is
-  // about, if they are known.
-  const linked = (text, moment) => L.quoted(text, (part) => part.split(/(?=\bline \d)/).map((it) => {
+  // about, if they are known. `plain` may add links to the rest.
+  const withLines = (text, moment, plain = (part) => part) => L.quoted(text, (part) => part.split(/(?=\bline \d)/).map((it) => {
     const found = /^line \d/.test(it) && hooks.lineLink(it, moment);
-    return found ? [found.link, it.slice(found.length)] : it;
+    return found ? [found.link, plain(it.slice(found.length))] : plain(it);
+  }));
+  // Links the requests, too.
+  const linked = (text, moment) => withLines(text, moment, (rest) => atNumbers(rest).map((part) => {
+    const id = idOf(part);
+    return id === undefined ? part : requestLink(id, [...new Set([id, ...withSameKey(id, text)])]);
   }));
   // Earlier releases stored only texts.
   const SEEN = "seen: ";
@@ -47,15 +65,23 @@ L.causes = (model, hooks) => {
   };
   // A guess is set apart from what the run proves. Older results have only a text.
   const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, linked(`Guess, assuming that ${assumes}:`)), " ", linked(text));
+  // The time of a piece of evidence leads to the messages that its replica has sent or received at that moment.
+  const evidenceLink = ({ time_ns: time, replica: id }) => {
+    const { from, to, sent, end: arrived } = model.messages;
+    const replica = model.number.get(id);
+    const target = model.during(time, time).filter((n) => (from[n] === replica && [sent[n], arrived[n]].includes(time)) || (to[n] === replica && arrived[n] === time));
+    return link(time, L.seconds(time, 1e9), replica, target);
+  };
   // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
+    const words = isEnding(cause) ? withLines : linked;
     // The findings after the main one are folded, which leaves room for the timeline.
     const all = (cause.evidence ?? []).filter(isSeen);
     const last = index === 0 ? Math.max(all.findIndex((finding) => finding.seen?.main), 0) : -1;
     const folded = all.filter((finding, at) => at > last && Number.isFinite(finding.seen?.time_ns));
     const seen = all.filter((finding) => !folded.includes(finding)).map(sight);
     const evidence = (cause.evidence ?? []).filter((it) => !isSeen(it)).map((it) => el("li", { class: it.guess ? "guessed" : null },
-      it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], linked(it.text), request(it.request)));
+      it.time_ns === undefined ? null : [evidenceLink(it), " "], words(it.text), namedIn(it.text).includes(it.request) ? null : request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, L.legible(cause.quote.join("\n"))) : null;
     const more = evidence.length || quote || folded.length
@@ -65,7 +91,7 @@ L.causes = (model, hooks) => {
     const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
     const guesses = Array.isArray(cause.guesses) ? cause.guesses : [];
     const fact = guesses.length ? cause.fact : cause.text;
-    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? [mark, linked(fact)] : null, seen, guesses.map(guess), more);
+    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? [mark, words(fact)] : null, seen, guesses.map(guess), more);
   };
   // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
   const failed = data.end.complete && (!(data.end.passed || results.excused) || data.violations.length > 0) && causes.length > 0;
@@ -85,9 +111,14 @@ L.causes = (model, hooks) => {
   const isStory = failed && isWrongValue(causes[0]);
   const began = times.length ? Math.min(...times) : undefined;
   const when = isStory ? Math.max(...times) : began;
+  // If the main cause names one of the requests `ids`, returns it and those that the cause compares it with.
+  const namedWith = (ids) => {
+    const id = failed && !isEnding(causes[0]) ? namedIn(causes[0].text).find((it) => ids.includes(it)) : undefined;
+    return id === undefined ? [] : withSameKey(id, causes[0].text);
+  };
 
   // The first replica that crashed or hangs, if that is the main cause.
-  const [ending] = failed && ["crash", "crash_at_start", "hang"].includes(causes[0].kind)
+  const [ending] = failed && isEnding(causes[0])
     ? (causes[0].evidence ?? []).filter((it) => model.isReplica(model.number.get(it.replica)) && Number.isFinite(it.time_ns)) : [];
   const isHang = causes[0]?.kind === "hang";
   const death = ending && data.faults.find((it) => it.kind === "died" && it.replica === ending.replica);
@@ -159,5 +190,5 @@ L.causes = (model, hooks) => {
     ["the others", "are in the trace only"],
   ];
   const clamp = (time) => Math.min(Math.max(time, 0), end);
-  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, began, when, stop, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
+  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, namedWith, began, when, stop, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
 };

@@ -49,6 +49,8 @@ L.model = (data) => {
     return low;
   };
   const visible = (from, to) => [firstAtLeast(until, from), firstAtLeast(sent, to + 1)];
+  // Returns the messages that are under way at some time from `from` to `to`.
+  const during = (from, to) => order.slice(...visible(from, to)).filter((n) => finish[n] >= from);
 
   // For each replica, the state changes that it reported, as indexes into `states`, oldest first.
   const byReplica = Array.from({ length: replicas }, () => []);
@@ -97,6 +99,20 @@ L.model = (data) => {
     }
     return state;
   };
+
+  // Returns the replicas that report a vote for `candidate` in `term`, each with the time of that vote, earliest first.
+  // Returns null if no replica reports its votes.
+  const toldVotes = states.change.some((change) => change.vote !== undefined);
+  const voters = (candidate, term) => (!toldVotes ? null : byReplica.flatMap((list, replica) => {
+    const now = nothing();
+    const place = list.findIndex((index, at) => {
+      now.term = states.change[index].term ?? now.term;
+      now.vote = states.change[index].vote ?? now.vote;
+      // A replica may report a new term and its new vote in two lines. Between them, the vote is still the old term's.
+      return now.term === term && now.vote === name(candidate) && times[replica][at + 1] !== times[replica][at];
+    });
+    return place < 0 ? [] : [{ replica, time: times[replica][place] }];
+  }).sort((a, b) => a.time - b.time));
 
   // Build the timelines that the lanes show: downtime, pauses, partitions, roles, leases and commits.
   const lives = Array.from({ length: replicas }, () => ({ dead: Infinity, downs: [], pauses: [] }));
@@ -424,17 +440,44 @@ L.model = (data) => {
     const text = term === null ? `${name(replica)} is believed to lead` : `${name(replica)} leads term ${term}`;
     events.push({ kind: "election", time, from, to: time + (time - from) * 0.3, text, replica, term });
   }
-  const wrongs = order.filter((n) => messages.effect[n] === 3 && messages.attempt[n] >= 0);
+  // Returns the messages that have decided an election: those that the winner sent to replicas, or got from them, since
+  // it became a candidate. Their types cannot tell, because each project has its own. If the replicas report no roles,
+  // the election's whole period counts.
+  const messagesOfElection = ({ replica, from, time }) => {
+    const before = roles[replica].filter((it) => it.from < time);
+    const campaign = before.slice(before.findLastIndex((it) => !it.role.endsWith("candidate")) + 1);
+    const since = Math.max(campaign[0]?.from ?? from, from);
+    const cameInTime = (n) => messages.fate[n] === 0 && messages.sent[n] < time && messages.end[n] <= time;
+    return during(since, time).filter(cameInTime).filter((n) => {
+      const ends = [messages.from[n], messages.to[n]];
+      return ends.includes(replica) && ends.every(isReplica);
+    });
+  };
+
+  // The wrong answers that belong to no violation yet.
+  const wrongs = new Set(order.filter((n) => messages.effect[n] === 3 && messages.attempt[n] >= 0));
+  // Returns the put whose value the wrong answer `n` should have had: the last one to that key for which the client had
+  // an `ok`. That rule does not hold if clients share keys or lose messages. If the page lacks messages, it may lack that
+  // put, so the violation's `text` must confirm the value.
+  const missedPut = (n, text) => {
+    const get = messages.attempt[n];
+    if (data.start.config?.shared_keys || data.start.config?.client_drops) return undefined;
+    const isEarlier = ({ attempts: [put], done }) => attempts.key[put] === attempts.key[get]
+      && attempts.client[put] === attempts.client[get] && done !== null && done <= messages.end[n];
+    const last = puts.filter(isEarlier).sort((a, b) => a.done - b.done).at(-1);
+    if (!last || (count === (data.total ?? count) && !data.end.left_out)) return last;
+    const value = attempts.value[last.attempts[0]];
+    return value !== messages.data[n]?.value && text.includes(value.slice(0, 16)) ? last : undefined;
+  };
   data.violations.forEach((violation, index) => {
     const operations = violation.operations ?? [];
     const mids = [...new Set(violation.text.match(/[0-9A-Za-z]+/g) ?? [])].filter((mid) => byMid.has(mid));
-    // The page needs a message ID (MID) to show the offending request. If the violation's text names none, take it from
-    // a wrong answer that arrived within 1 ms of the violation, and whose key appears in the text.
-    if (violation.kind === "incorrect" && !mids.length) {
-      const wrong = wrongs.find((n) => Math.abs(messages.end[n] - violation.time_ns) < 1e6
-        && violation.text.includes(attempts.key[messages.attempt[n]]));
-      if (wrong !== undefined) mids.push(attempts.mid[messages.attempt[wrong]]);
-    }
+    // The page needs a message ID (MID) to show the offending request. The text about a wrong value names none, so take
+    // it from a wrong answer that arrived within 1 ms of the violation, and whose key appears in the text.
+    const answer = violation.kind !== "incorrect" ? undefined : [...wrongs].find((n) => Math.abs(messages.end[n] - violation.time_ns) < 1e6
+      && violation.text.includes(attempts.key[messages.attempt[n]]));
+    if (wrongs.delete(answer)) mids.splice(0, mids.length, attempts.mid[messages.attempt[answer]]);
+    const missed = answer === undefined ? undefined : missedPut(answer, violation.text);
     let [from, to] = [violation.time_ns - 3e6, violation.time_ns + 1e6];
     for (const operation of operations) {
       from = Math.min(from, operation.invoked_ns);
@@ -442,14 +485,14 @@ L.model = (data) => {
     }
     for (const mid of mids) from = Math.min(from, messages.sent[attempts.message[byMid.get(mid)]]);
     events.push({
-      kind: "violation", time: violation.time_ns, from, to, text: violation.name, violation, index, mids,
+      kind: "violation", time: violation.time_ns, from, to, text: violation.name, violation, index, mids, answer, missed,
     });
   });
   events.sort((a, b) => a.time - b.time);
 
   return {
     data, messages, attempts, states, replicas, end, count, number, isReplica, name, lane, finish, usual,
-    order, visible, stateAt, toldAnything, lives, splits, cuts, roles, leases, commits, reigns, leaderColour,
+    order, visible, during, stateAt, voters, messagesOfElection, toldAnything, lives, splits, cuts, roles, leases, commits, reigns, leaderColour,
     bands, output, printed, unprinted, messageGaps, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
     requests, standstills, answers, follow, find, effectsOf, events, byMid, firstAtLeast, times, byReplica,
     lanes: replicas + 1,

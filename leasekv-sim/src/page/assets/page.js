@@ -25,12 +25,25 @@
 
   // Scrolls the page to the diagram, because the link that has changed it may be far away.
   const reveal = () => canvas.parentElement.scrollIntoView({ block: "nearest" });
+  // Completes a jump to `time`, after the diagram has moved there. `target` has the messages that it must show.
+  const arrive = (time, target = []) => {
+    const { from, to } = diagram.view;
+    const bands = model.bands.filter((band) => band.stop >= from && band.begin <= to);
+    selection.jump(time, target, [...model.during(from, to), ...bands.map((band) => band.first)]);
+  };
+  // Returns the requests that a violation is about.
+  const requestsOf = ({ mids = [], violation }) => [
+    ...mids.map((mid) => attempts.request[model.byMid.get(mid)]), ...(violation?.operations ?? []).map((it) => it.request)];
+  const attemptsOf = (ids) => [...new Set(ids)].flatMap((id) => model.requests.get(id)?.attempts ?? []);
+  const followRequests = (ids) => followAttempts(attemptsOf(ids));
   const goTo = (event) => {
-    selection.clear(event.time);
     diagram.fit(event.from, event.to);
+    arrive(event.time, event.kind === "election" ? model.messagesOfElection(event)
+      : attemptsOf(requestsOf(event)).flatMap((it) => [attempts.message[it], ...model.answers.get(it) ?? []]));
     say(`${event.text} at ${L.seconds(event.time)}`);
     if (event.kind === "election") showLane(event.replica, event.time);
     else if (event.fault?.replica) showLane(model.number.get(event.fault.replica), event.time, true);
+    else if (event.violation) showViolation(event);
     else showOverview(event);
     reveal();
   };
@@ -52,19 +65,19 @@
     follow: (attempt) => followAttempts(model.requests.get(attempts.request[attempt]).attempts),
   });
 
-  const goToTime = (time, replica) => {
-    selection.clear(time);
+  const goToTime = (time, replica, target) => {
     if (time < diagram.view.from || time > diagram.view.to || diagram.view.to - diagram.view.from > 2e9) diagram.fit(time - 5e7, time + 5e7);
+    arrive(time, target);
     if (replica >= 0) showLane(replica, time);
     else showOverview();
   };
   const code = L.code(model, { goToTime });
   const words = L.causes(model, {
-    goToTime: (time, replica) => {
-      goToTime(time, replica);
+    goToTime: (time, replica, target) => {
+      goToTime(time, replica, target);
       reveal();
     },
-    followRequest: (id) => followAttempts(model.requests.get(id).attempts),
+    followRequests,
     messageLink: (n, text) => messageLink(n, text),
     lineLink: code.lineLink,
     excerptLink: code.excerptLink,
@@ -175,6 +188,23 @@
     : ["No replica has reported its state. The bench sets LEASEKV_STATE only if it plays a run for a report or a trace: ",
       el("code", {}, `${data.start.command} --report report.html`)]);
 
+  function showViolation(event) {
+    code.clear();
+    fill(event.text, rows([["at", L.seconds(event.time, 1)], ...violations.facts(event)]), el("p", { class: "why soft" }, L.legible(event.violation.text)));
+  }
+
+  // The rows that say who has voted for a leader or a candidate in its term: until `time`, and afterwards.
+  const voterRows = (replica, { role, term }, time) => {
+    const voters = ["leader", "candidate"].includes(role) && model.voters(replica, term);
+    if (!voters) return [];
+    const links = (list) => list.map((vote, at) => [at ? ", " : null, el("button", { class: "link", title: `voted at ${L.seconds(vote.time, 1)}`, onclick: () => {
+      showLane(vote.replica, vote.time);
+      keepInView(vote.time);
+    } }, model.name(vote.replica))]);
+    const [until, later] = [voters.filter((vote) => vote.time <= time), voters.filter((vote) => vote.time > time)];
+    return [["voters", until.length ? links(until) : "none reported"], later.length && ["later voters", links(later)]];
+  };
+
   function showLane(replica, at, before = false) {
     // Clamp the time, because states are known only between the start and the end of the run.
     const time = Math.min(Math.max(at, 0), end);
@@ -199,6 +229,7 @@
       rows([
         ["state", alive], ["role", told.role], ["term", String(told.term)],
         ["vote", told.vote === "FFFF" ? "none" : told.vote],
+        ...voterRows(replica, told, time),
         ["leader", told.leader === "FFFF" ? "unknown" : told.leader],
         ["log", `${plural(told.log.length, "entry", "entries")}, ${uncommitted} not known as committed`],
         ["commit", String(told.commit)], ["lease", lease],
@@ -483,10 +514,7 @@
     code.endOf(replica) && el("div", {}, el("h2", {}, `Where it ${isHang ? "hangs" : "ended"}`), code.endOf(replica).view()));
 
   const [tone, word] = verdict();
-  const violations = L.violations(model, {
-    goTo, followAttempts,
-    followRequest: (id) => { if (model.requests.has(id)) followAttempts(model.requests.get(id).attempts); },
-  });
+  const violations = L.violations(model, { goTo, followAttempts, followRequests });
   const violationEvents = model.events.filter((event) => event.kind === "violation");
   const told = violationEvents.filter((event) => words.tells(event.violation));
   const untold = violationEvents.filter((event) => !words.tells(event.violation));
@@ -502,6 +530,7 @@
     "button", { "aria-label": label, title: label, onclick: act }, text));
   document.body.append(
     el("header", {},
+      data.index ? el("a", { id: "index", href: encodeURIComponent(data.index) }, "◂ All tests") : null,
       el("span", { id: "verdict", class: `badge ${tone}` }, word),
       el("h1", {}, config.name ?? "run"),
       el("span", { class: "soft" }, `seed ${data.start.seed} · ${data.start.options?.virtual ? "virtual time" : "real processes"} · `
@@ -603,13 +632,14 @@
     let half = 1e9;
     while (half > 1e6 && arrows(half) > MOST_ARROWS) half /= 2;
     diagram.setView(Math.max(time - half, 0), Math.min(time + half, end));
-    selection.clear(time);
+    arrive(time);
   }
   // A failed run opens at the time of its `When:` line. A broken invariant takes priority there, too.
   const first = violationEvents[0];
   const when = first?.violation.kind === "invariant" ? undefined : words.when;
-  const attemptsOf = (ids) => [...new Set(ids)].flatMap((id) => model.requests.get(id)?.attempts ?? []);
   const involved = when === undefined ? [] : attemptsOf(words.causes[0].evidence.map((it) => it.request));
+  // The main cause may be something else than a wrong value, such as an early `ok`, and name the get that suffered from it.
+  const wrongRead = violationEvents.map((event) => ({ event, ids: words.namedWith(requestsOf(event)) })).find((it) => it.ids.length > 1);
   // If the failure has no time of its own, or is only a later part of a standstill, open where the standstill began.
   const isLate = ({ from, to }) => ["no_recovery", "unanswered"].includes(words.causes[0].kind) && from < when && when <= to;
   const [standstill] = model.standstills.filter((it) => when === undefined || isLate(it))
@@ -627,6 +657,10 @@
     diagram.fit(Math.min(words.began, first.from), Math.max(when, first.to));
     followAttempts(involved, { bring: false });
     selection.mark(when);
+  } else if (wrongRead) {
+    followAttempts(attemptsOf(wrongRead.ids), { bring: false });
+    diagram.fit(state.followed.requests[0].made, wrongRead.event.to);
+    selection.mark(wrongRead.event.time);
   } else if (standstill && hasFailed) {
     showAround(standstill.from);
   } else if (when !== undefined) {

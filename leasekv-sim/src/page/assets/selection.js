@@ -2,8 +2,8 @@
 //
 // These depend on each other, so they are one state, and only the functions below change it. They keep two rules:
 //
-// - What was chosen last is visible. Following resets a filter that would hide some of its messages. A jump, or the
-//   selection of a message of another request, ends following.
+// - What was chosen last is visible. Following or a jump resets a filter that would hide some of its messages. A jump,
+//   or the selection of a message of another request, ends following.
 // - "Show only" is a way of following, so it shows the same messages and ends with it.
 //
 // After each change, `changed` must draw the state, so that no part of it is in effect without being shown.
@@ -42,7 +42,13 @@ L.selection = (model, changed) => {
     }),
     selectLane: (replica, time) => change({ ...NOTHING, lane: { replica, time }, marked: time }),
     mark: (time) => change({ ...NOTHING, marked: time }),
-    // Ends following and the selection. A jump gives its `time`.
-    clear: (time = null) => change({ ...NOTHING, followed: null, marked: time }),
+    // `target` has the messages that the jump is about, if any, and `inView` has all messages around `time`. The filter
+    // stays only if it shows the whole target, and does not leave the view empty.
+    jump: (time, target, inView) => change({
+      ...NOTHING, followed: null, marked: time,
+      filter: target.every(passesFilter) && (!inView.length || inView.some(passesFilter)) ? state.filter : NO_FILTER,
+    }),
+    // Ends following and the selection.
+    clear: () => change({ ...NOTHING, followed: null }),
   };
 };

@@ -64,24 +64,12 @@ L.story = (model, plots, told, hooks) => {
     if (!lines.length) lines.push(el("li", { class: "good" }, "Nothing went wrong: every request was completed within 50 ms."));
     return lines;
   };
-  const verdict = () => {
-    // Each warning is a reason why the run ended early.
-    const incomplete = results.warnings?.length ? ", INCOMPLETE" : "";
-    if (data.violations.length) return ["bad", `✗ VIOLATION${incomplete}`];
-    if (!data.end.complete) return ["bad", "‖ INTERRUPTED"];
-    if (results.excused) return ["excused", `EXCUSED${incomplete}`];
-    return data.end.passed ? ["good", `✓ PASSED${incomplete}`] : ["bad", `✗ FAILED${incomplete}`];
-  };
-  const TIERS = ["Bonus!", "Full credit", "Partial credit", "No credit"];
-  const NAMES = { total_msgs: "messages between replicas", failures: "failures", duplicates: "duplicates", median_latency: "median latency" };
-  const metrics = () => Object.entries(NAMES).map(([key, text]) => {
-    const value = results.metrics?.[key];
-    const tier = results.tiers?.[key];
-    const shown = value === null || value === undefined ? "–"
-      : key === "median_latency" ? L.duration(value * 1e9) : String(value);
-    const isJudged = data.end.passed || results.excused;
-    return el("div", { class: "metric" }, el("dt", {}, text), el("dd", {}, shown),
-      el("dd", { class: isJudged ? `tier tier-${tier}` : "tier" }, isJudged ? TIERS[tier] ?? "" : "not judged"));
+  // Each warning is a reason why the run ended early.
+  const verdict = () => L.verdict({ violated: data.violations.length > 0, interrupted: !data.end.complete,
+    excused: results.excused, passed: data.end.passed, incomplete: results.warnings?.length > 0 });
+  const metrics = () => Object.entries(L.METRICS).map(([key, text]) => {
+    const { value, grade, style } = L.graded({ ...results, passed: data.end.passed }, key);
+    return el("div", { class: "metric" }, el("dt", {}, text), el("dd", {}, value), el("dd", { class: style }, grade));
   });
   const whoLed = () => {
     const led = new Map();

@@ -5,6 +5,32 @@ L.violations = (model, hooks) => {
   const BEFORE = 1;
   const BEHIND = 1;
   const short = (text, length = 12) => (text.length > length ? `${text.slice(0, length)}…` : text);
+  const requestLink = (id, ids = [id]) => (model.requests.has(id)
+    ? L.el("button", { class: "link request", onclick: () => hooks.followRequests(ids) }, `#${id}`) : `#${id}`);
+  const quoted = (value) => `“${L.legible(value)}”`;
+  const describe = ({ op, value }) => `${op} ${op === "put" ? "" : "→ "}${quoted(value)}`;
+
+  // Returns the rows for the details: the requests that a violation is about, and the values of a wrong answer.
+  const facts = ({ violation, mids, answer, missed }) => {
+    const { attempts, messages } = model;
+    const value = (text) => L.el("span", { class: "value" }, text);
+    if (violation.operations?.length) {
+      const ids = violation.operations.map((it) => it.request);
+      return [["key", value(violation.operations[0].key)],
+        ...violation.operations.map((it) => [requestLink(it.request, ids), `${it.client}: `, value(describe(it))])];
+    }
+    const asked = mids.map((mid) => model.byMid.get(mid));
+    const ids = [...asked.map((it) => attempts.request[it]), ...missed ? [missed.id] : []];
+    const rows = asked.flatMap((it) => [
+      ["request", `${attempts.put[it] ? "put" : "get"} `, requestLink(attempts.request[it], ids), ` of client ${model.name(attempts.client[it])}`],
+      ["key", value(attempts.key[it])]]);
+    if (answer === undefined) return rows;
+    // A datagram that was too long for the page is a text.
+    const datagram = messages.data[answer];
+    const returned = typeof datagram?.value === "string" ? quoted(datagram.value) : L.legible(L.asText(datagram?.value) ?? "no value");
+    return [...rows, ["answered by", model.name(messages.from[answer])], typeof datagram === "object" && ["returned", value(returned)],
+      missed && ["right value", value(quoted(attempts.value[missed.attempts[0]])), " of put ", requestLink(missed.id, ids)]];
+  };
 
   // Operations as bars on a common axis, and as a table.
   const operations = (violation) => {
@@ -14,22 +40,19 @@ L.violations = (model, hooks) => {
       Math.max(...list.map((o) => o.returned_ns ?? violation.time_ns), violation.time_ns),
     ];
     const span = Math.max(to - from, 1);
-    const percent = (time) => `${(((time - from) / span) * 100).toFixed(3)}%`;
+    // The axis ends before the cell does, so that the bar of a short operation at its end has room for the least width.
+    const length = (time) => `calc((100% - var(--least-bar)) * ${(time / span).toFixed(5)})`;
     const rows = list.map((operation) => {
       const until = operation.returned_ns ?? to;
-      const width = `${Math.max(((until - operation.invoked_ns) / span) * 100, 0.4).toFixed(3)}%`;
-      const what = `${operation.op} ${operation.op === "put" ? "" : "→ "}“${operation.value}”`;
       const bar = L.el("span", {
         class: `bar ${operation.op}${operation.returned_ns === null ? " open" : ""}`,
       });
-      bar.style.left = percent(operation.invoked_ns);
-      bar.style.width = width;
+      bar.style.left = length(operation.invoked_ns - from);
+      bar.style.width = `max(${length(until - operation.invoked_ns)}, var(--least-bar))`;
       return L.el("tr", {},
-        L.el("th", { scope: "row" }, operation.client),
-        L.el("td", { class: "value" }, L.el("button", {
-          class: "link", title: "Follow this request",
-          onclick: () => hooks.followRequest(operation.request),
-        }, what)),
+        L.el("th", { scope: "row" }, requestLink(operation.request)),
+        L.el("td", {}, operation.client),
+        L.el("td", { class: "value" }, describe(operation)),
         L.el("td", {}, L.duration(operation.invoked_ns - from)),
         L.el("td", {}, operation.returned_ns === null ? "never" : L.duration(operation.returned_ns - from)),
         L.el("td", { class: "bars", "aria-hidden": "true" }, bar));
@@ -38,7 +61,7 @@ L.violations = (model, hooks) => {
       L.el("p", { class: "soft" }, `Key ${short(list[0]?.key ?? "", 40)}. Times count from ${L.seconds(from, 1)}. `
         + "Each operation takes effect at one moment within its bar; no choice of moments explains these."),
       L.el("table", { class: "operations" },
-        L.el("thead", {}, L.el("tr", {}, ...["client", "operation", "begins", "returns", ""].map(
+        L.el("thead", {}, L.el("tr", {}, ...["request", "client", "operation", "begins", "returns", ""].map(
           (text) => L.el("th", { scope: "col" }, text)))),
         L.el("tbody", {}, rows)));
   };
@@ -139,5 +162,5 @@ L.violations = (model, hooks) => {
           others.length > MOST ? L.el("li", {}, `and ${others.length - MOST} more`) : null)) : null);
   };
 
-  return { section, appendix };
+  return { facts, section, appendix };
 };
