@@ -181,6 +181,7 @@ fn a_request_of_one_consumer_group_costs_the_same_however_many_others_are_blocke
     let take = "XREADGROUP GROUP group# worker BLOCK 0 STREAMS events >";
     for (take, then) in [
         (take, "XACK events group# 1-1"),
+        (take, "XACKDEL events group# ACKED IDS 1 1-1"),
         (take, "XNACK events group# FAIL IDS 1 1-1"),
         ("XREADGROUP GROUP group# worker BLOCK 0 CLAIM 60000 STREAMS events >", "XAUTOCLAIM events group# other 0 0"),
     ] {

@@ -120,7 +120,7 @@ pub(crate) fn xackdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> C
         return Ok(());
     };
     let ids = ids(words)?;
-    items.edit(args[1], "xdel", |stream: &mut Stream| {
+    let change = |stream: &mut Stream| {
         // A pending entry counts as deleted even if the stream no longer has it.
         let mut results = Vec::with_capacity(ids.len());
         let note = |old: Option<&_>| results.push(old.map_or(Deletion::NotFound, |_| Deletion::Deleted));
@@ -131,7 +131,12 @@ pub(crate) fn xackdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> C
         of_acknowledged.filter(|(_, it)| **it == Deletion::Referenced).for_each(|(result, it)| *result = *it);
         write_results(&results, reply);
         Ok(count_deleted(&deletions))
-    })?;
+    };
+    match references {
+        // It deletes only entries that no other group can still get.
+        References::Respect => items.edit_group([args[1], args[2]], "xdel", change)?,
+        _ => items.edit(args[1], "xdel", change)?,
+    };
     Ok(())
 }
 
