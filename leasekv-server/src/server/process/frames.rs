@@ -95,7 +95,7 @@ pub(crate) enum Response {
 pub(crate) fn too_old(member: Id) -> String {
     format!(
         "member {member} runs release 0.6.0 or earlier, which is too old for a rolling upgrade to a release after \
-         0.11.0. Upgrade all members to 0.11.0 first, or stop all of them and then upgrade"
+         0.11.0. Upgrade all members to 0.11.0 first and then to 0.12.0, or stop all of them and then upgrade"
     )
 }
 

@@ -179,7 +179,8 @@ fn enqueue_and_submit(
     if client.is_standalone && class == Class::ExpensiveRead && shared.member().has_waiting(request.connection) {
         client.note_expensive_read();
     }
-    if let (Op::Publish | Op::Spublish, [.., channel, _]) = (spec.op, args) {
+    // Counting costs as much as matching the patterns, and only a pipeline must be slowed down.
+    if let (Op::Publish | Op::Spublish, [.., channel, _], 2..) = (spec.op, args, client.waiting()) {
         client
             .note_deliveries(shared.keyspace().channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel));
     }
