@@ -21,11 +21,11 @@ use clap::Parser;
 use clap::error::ErrorKind;
 
 use super::arguments::Options;
-use super::output_files::{self, Written};
+use super::output_files::{self, OutputFile, Written};
 use super::plan::ReplicaMode;
-use super::prepare::{batch_outputs, output_file, plan};
+use super::prepare::{Refusal, batch_outputs, output_file, plan};
 use super::runner::{BatchStatus, Outcome};
-use super::{check, disk, merge, overwriting, perform, program, runner, shrink, trace_files};
+use super::{check, disk, merge, perform, program, runner, shrink, trace_files};
 use crate::drivers::real::children::BUILT_IN_REPLICA;
 use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::real::watchdog;
@@ -70,12 +70,6 @@ pub fn main() -> ExitCode {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "error: {error}");
-            // Also write the error to the results file for Gradescope, the autograder, so that the student sees it.
-            let grades = options.gradescope.as_deref().filter(|path| !input::is_stdio(path));
-            if let Some(path) = grades.filter(|path| overwriting::check("--gradescope", path, &options).is_ok()) {
-                // Ignore a failed write, because the user has already seen the error on stderr.
-                let _ = std::fs::write(path, gradescope::refusal(&error));
-            }
             ExitCode::from(UNUSABLE)
         }
     }
@@ -112,16 +106,29 @@ fn run(options: &Options) -> Result<u8, String> {
             "--break needs --virtual and a replica in Python: in real time, no replica can wait for you".to_owned()
         );
     }
-    let plan = plan(options)?;
-    if let Some(breakpoint) = options.r#break {
-        return Ok(status(&runner::run_to_breakpoint(plan, breakpoint)?));
-    }
+    let plan = plan(options).map_err(|refusal| match refusal {
+        Refusal::Command(mistake) => mistake,
+        Refusal::Program(why, grades) => not_graded(why, grades, options),
+    })?;
+    let grades = plan.outputs.grades.gradescope.as_ref().and_then(|(file, _)| file.try_clone().ok());
     let outcome = match (&options.seeds, &plan.replicas) {
-        _ if options.shrink => shrink::run(&plan)?,
-        (Some(seeds), ReplicaMode::Embedded(_)) => perform::run(plan, seeds)?,
-        _ => runner::run_keeping(plan, !options.no_source)?,
+        _ if let Some(breakpoint) = options.r#break => runner::run_to_breakpoint(plan, breakpoint),
+        _ if options.shrink => shrink::run(&plan),
+        (Some(seeds), ReplicaMode::Embedded(_)) => perform::run(plan, seeds),
+        _ => runner::run_keeping(plan, !options.no_source),
     };
-    Ok(status(&outcome))
+    Ok(status(&outcome.map_err(|why| not_graded(why, grades, options))?))
+}
+
+/// Gives a program that an accepted command could not test a score of 0 in the file for Gradescope, and returns `why`.
+/// The student then sees the reason, and no earlier submission's grades remain.
+fn not_graded(why: String, grades: Option<OutputFile>, options: &Options) -> String {
+    // The standard output stays empty, which tells an autograder that it may try again in real time.
+    if let Some(file) = grades.filter(|_| !options.gradescope.as_deref().is_some_and(input::is_stdio)) {
+        // Ignore a failed write, because the reason is also printed.
+        let _ = file.write(|to| to.write_all(gradescope::refusal(&why).as_bytes()));
+    }
+    why
 }
 
 /// Returns the exit status for an outcome. Also prints an error for each output that could not be written.

@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use super::overwriting;
 use crate::trace::{Trace, file, shorten};
 use crate::verdict::report::Report;
 
@@ -24,8 +25,15 @@ pub(super) fn save_recent(directory: &Path, report: &Report, trace: Trace, tests
     let mut others: Vec<PathBuf> = fs::read_dir(recent).into_iter().flatten().flatten().map(|it| it.path()).collect();
     others.retain(|other| *other != path && is_trace(other));
     others.sort_by_cached_key(|other| Reverse(fs::metadata(other).and_then(|it| it.modified()).ok()));
-    others.iter().skip(MAX_RECENT.max(tests) - 1).for_each(|old| drop(fs::remove_file(old)));
+    others.iter().skip(MAX_RECENT.max(tests) - 1).for_each(|old| remove(old));
     Some(path)
+}
+
+/// Removes a trace, unless the file only has the name of one. An error is ignored, because the trace only takes up space.
+pub(super) fn remove(path: &Path) {
+    if path.is_file() {
+        drop(overwriting::refuse_foreign(path).and_then(|()| fs::remove_file(path)));
+    }
 }
 
 fn is_trace(path: &Path) -> bool {
@@ -38,11 +46,12 @@ pub(super) fn save(directory: &Path, report: &Report, trace: &Trace) -> Option<P
     let path = directory.join(format!("{}.seed-{}.jsonl", report.config.name, report.seed));
     let temporary = path.with_extension(format!("{}.part", std::process::id()));
     let written = create_directory(directory)
-        .and_then(|()| File::create(&temporary))
+        .and_then(|()| overwriting::refuse_foreign(&path))
+        .and_then(|()| overwriting::create(&temporary))
         .and_then(|to| file::write(trace, &mut BufWriter::new(to)))
         .and_then(|()| fs::rename(&temporary, &path));
     if let Err(error) = &written {
-        drop(fs::remove_file(&temporary));
+        remove(&temporary);
         let _ = writeln!(io::stderr(), "warning: the trace is not kept (see --keep): {}: {error}", path.display());
     }
     written.is_ok().then_some(path)
@@ -51,9 +60,12 @@ pub(super) fn save(directory: &Path, report: &Report, trace: &Trace) -> Option<P
 /// Creates a directory in which Git ignores traces. An existing one with another name than the default may be the user's
 /// own, so it gets no `.gitignore`.
 pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
-    if directory.is_dir() && (!directory.ends_with("failed-runs") || directory.join(".gitignore").exists()) {
+    if directory.is_dir() && !directory.ends_with("failed-runs") {
         return Ok(());
     }
     fs::create_dir_all(directory)?;
-    fs::write(directory.join(".gitignore"), GITIGNORE)
+    match File::create_new(directory.join(".gitignore")) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created?.write_all(GITIGNORE.as_bytes()),
+    }
 }

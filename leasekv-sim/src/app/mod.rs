@@ -29,7 +29,7 @@
 //! | `pattern` | matches names and paths with patterns such as `crash-*` |
 //! | `program` | finds the replica's program, and checks that it can be started |
 //! | `output_files` | opens the files to be written |
-//! | `overwriting` | refuses to write over a config, a program or an input |
+//! | `overwriting` | refuses to write over an input, or a file that the bench has not written |
 //! | `replay` | suggests shell commands that repeat a run or convert a trace to a page |
 //!
 //! No other module may use this one.

@@ -2,12 +2,13 @@
 //!
 //! Each error message is one line and includes the path.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use super::overwriting;
 use crate::input;
 
 /// An output file that is created only when there is something to write. An aborted run therefore leaves no empty file,
@@ -31,6 +32,7 @@ impl OutputFile {
     pub(crate) fn check_writable(path: &Path) -> Result<OutputFile, String> {
         let opened = match std::fs::metadata(path) {
             _ if input::is_stdio(path) => take_stdout().map(Some),
+            _ if let Some(stream) = redirected_stream(path) => Ok(Some(stream)),
             // There is no such file: create it as a trial, and remove it again. The path may be a dangling symbolic
             // link, so resolve it before the removal. That removes the new file and keeps the link.
             Err(_) => File::create(path)
@@ -48,13 +50,19 @@ impl OutputFile {
         Ok(OutputFile { path: path.to_owned(), opened, allows_source: true })
     }
 
-    /// Creates the file, or empties an existing one.
+    /// Returns a second handle of this output. A named pipe stays open until both are dropped.
+    pub(super) fn try_clone(&self) -> io::Result<OutputFile> {
+        let opened = self.opened.as_ref().map(File::try_clone).transpose()?;
+        Ok(OutputFile { path: self.path.clone(), opened, allows_source: self.allows_source })
+    }
+
+    /// Creates the file, or empties an earlier output.
     ///
     /// # Errors
     ///
-    /// If the file cannot be opened for writing.
+    /// If the file cannot be opened for writing, or if the user has saved a file of that name during the runs.
     pub(crate) fn open(&mut self) -> io::Result<File> {
-        self.opened.take().map_or_else(|| File::create(&self.path), Ok)
+        self.opened.take().map_or_else(|| overwriting::create(&self.path), Ok)
     }
 
     /// Writes the file, and returns its path. Returns `None` for a special file such as a pipe.
@@ -86,6 +94,19 @@ fn take_stdout() -> io::Result<File> {
     let stdout = io::stdout().as_fd().try_clone_to_owned()?;
     rustix::stdio::dup2_stdout(io::stderr())?;
     Ok(File::from(stdout))
+}
+
+/// Returns the standard output or error if `path` leads to the file into which it is redirected, as `/dev/stdout` does
+/// after `>> log`. Opening that path would empty the file.
+pub(super) fn redirected_stream(path: &Path) -> Option<File> {
+    let target = inode(path.metadata())?;
+    let streams = [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+    streams.into_iter().flatten().map(File::from).find(|stream| inode(stream.metadata()) == Some(target))
+}
+
+/// Identifies a regular file, under whichever name.
+fn inode(metadata: io::Result<Metadata>) -> Option<(u64, u64)> {
+    metadata.ok().filter(Metadata::is_file).map(|it| (it.dev(), it.ino()))
 }
 
 /// An output file to which lines are appended as runs finish. It is created on the first write.
@@ -200,9 +221,8 @@ pub(crate) fn are_same(one: &Path, other: &Path) -> bool {
         })
     };
     // Hard links have different paths, and the same inode.
-    let inode = |path: &Path| path.metadata().ok().filter(|it| it.is_file()).map(|it| (it.dev(), it.ino()));
     one == other
-        || inode(one).is_some_and(|it| inode(other) == Some(it))
+        || inode(one.metadata()).is_some_and(|it| inode(other.metadata()) == Some(it))
         || resolved(one).is_some_and(|path| resolved(other) == Some(path))
 }
 
@@ -240,6 +260,17 @@ mod tests {
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "one\ntwo\n");
         file.close("results", &mut written);
         assert!(written.summary().ends_with("results (results)\n"));
+    }
+
+    #[test]
+    fn a_file_that_the_user_saves_during_the_runs_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("notes");
+        let file = OutputFile::check_writable(&path).unwrap();
+        std::fs::write(&path, "mine").unwrap();
+        let error = file.write(|to| to.write_all(b"results")).unwrap_err();
+        assert!(error.ends_with("notes: it is a file that the bench has not written"), "{error}");
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "mine");
     }
 
     #[test]

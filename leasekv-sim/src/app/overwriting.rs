@@ -1,26 +1,43 @@
-//! Keeps an output option from destroying a user's work.
+//! Keeps the bench from destroying a user's work.
 //!
-//! If the option's file name is forgotten, as in `--json a.json b.json`, it takes the next argument instead. So an
-//! existing file is refused if this command reads it, or if it is a config or a program. Any other file is replaced,
-//! because commands are often repeated.
+//! An output option easily gets the wrong file: `--gradescope` is typed for `--points`, or a forgotten file name lets
+//! `--json a.json b.json` take the next argument. But commands are often repeated, so outputs must be replaceable.
+//! Therefore a file is replaced only if it is empty, or if its beginning shows that the bench has written it. Its name
+//! does not matter.
+//!
+//! The signs that this module looks for are in the outputs of every release, and new releases must keep them.
 
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::arguments::Options;
-use super::output_files::are_same;
+use super::output_files::{are_same, redirected_stream};
 use super::program;
 use crate::input;
+use crate::trace::record::FORMAT;
 
-/// How much of a file is examined. A config is never longer.
-const HEAD_BYTES: u64 = 1 << 20;
+/// The `purpose` in the configs that `--shrink` writes.
+pub(super) const SHRUNK_PURPOSE: &str = "A failing run, cut down by --shrink";
+const FOREIGN: &str = "a file that the bench has not written";
 
-/// The bench cannot know which files a replica imports or is built from, so it goes by their extensions.
-const SOURCE_EXTENSIONS: [&str; 22] = [
-    "py", "sh", "rs", "go", "c", "h", "cc", "cpp", "hpp", "java", "kt", "scala", "cs", "js", "mjs", "ts", "rb", "rkt",
-    "hs", "ml", "ex", "toml",
-];
+/// How much of an HTML or XML file is examined.
+const HEAD_BYTES: u64 = 4096;
+/// The limit for the first JSON value. The largest one that the bench writes is a whole file for Gradescope.
+const MAX_JSON_BYTES: u64 = 64 << 20;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Keys that each line of `--json`, and each line of `--history`, has among others.
+const RESULT_KEYS: [&str; 5] = ["config", "seed", "passed", "virtual", "command"];
+const HISTORY_KEYS: [&str; 7] = ["time_ns", "event", "op", "client", "mid", "request", "key"];
+/// All keys of the two forms of `--gradescope`, sorted. Other autograders use the same format, so no key may differ.
+const GRADES_KEYS: [&[&str]; 2] =
+    [&["execution_time", "output", "output_format", "score", "tests"], &["output", "output_format", "score"]];
+
+type Object = BTreeMap<String, Box<RawValue>>;
 
 /// Checks that the output option named `option` may replace what is at `path`.
 ///
@@ -28,14 +45,31 @@ const SOURCE_EXTENSIONS: [&str; 22] = [
 ///
 /// A line that says what the file is.
 pub(super) fn check(option: &str, path: &Path, options: &Options) -> Result<(), String> {
-    // Examine only regular files. Reading from a pipe or a terminal would block.
     if input::is_stdio(path) || !path.is_file() {
         return Ok(());
     }
-    match input_at(path, option, options).or_else(|| work_in(path)) {
+    let is_foreign = || redirected_stream(path).is_none() && !is_replaceable(path);
+    match input_at(path, option, options).or_else(|| is_foreign().then_some(FOREIGN)) {
         Some(what) => Err(format!("{}: {option} would overwrite {what}; give it another file name", path.display())),
         None => Ok(()),
     }
+}
+
+/// Like `File::create`, but fails instead of emptying a file that the bench has not written.
+pub(super) fn create(path: &Path) -> io::Result<File> {
+    refuse_foreign(path).and_then(|()| File::create(path))
+}
+
+/// Fails if there is a file at `path` that an output must not replace.
+pub(super) fn refuse_foreign(path: &Path) -> io::Result<()> {
+    if is_replaceable(path) { Ok(()) } else { Err(io::Error::other(format!("it is {FOREIGN}"))) }
+}
+
+/// Fails if there is a file at `path` that the config of `--shrink` must not replace. Such a config is the input of
+/// later commands, so only `--shrink` may replace it.
+pub(super) fn refuse_unless_shrunk(path: &Path) -> io::Result<()> {
+    let is_shrunk = path.is_file() && first_object(path).is_some_and(|it| has_text(&it, "purpose", SHRUNK_PURPOSE));
+    if is_shrunk { Ok(()) } else { refuse_foreign(path) }
 }
 
 /// Describes the file if this command reads or runs it, under any name.
@@ -51,27 +85,39 @@ fn input_at(path: &Path, option: &str, options: &Options) -> Option<&'static str
     inputs.into_iter().find(|(_, files)| files.iter().any(|file| are_same(file, path))).map(|(what, _)| what)
 }
 
-/// Describes the file if its contents or its name show that the bench has not written it.
-fn work_in(path: &Path) -> Option<&'static str> {
-    let head = program::read_head(path, HEAD_BYTES);
-    let head = String::from_utf8_lossy(&head);
-    let text = head.trim_start_matches('\u{feff}').trim_start();
-    let is_source = path.extension().is_some_and(|it| SOURCE_EXTENSIONS.iter().any(|known| it == *known));
-    // Each output of the bench is JSON, HTML or XML.
-    match text.chars().next()? {
-        '<' => None,
-        _ if text.starts_with("#!") => Some("a program"),
-        _ if is_config(text) => Some("a config"),
-        '{' => None,
-        _ if is_source => Some("source code"),
-        _ => text.contains('\0').then_some("a program or another binary file"),
-    }
+/// Whether writing to `path` loses nothing but an output of the bench. A file that cannot be read is not replaceable.
+fn is_replaceable(path: &Path) -> bool {
+    // Only regular files are read, because reading from a pipe or a terminal would block.
+    let has_contents = path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+    !has_contents || is_page_or_junit(path) || first_object(path).is_some_and(|it| is_output(&it))
 }
 
-/// Whether the text is meant as a config, even if it has a mistake. No output has `lifetime` among its outermost keys.
-fn is_config(text: &str) -> bool {
-    match serde_json::Deserializer::from_str(text).into_iter::<Value>().next() {
-        Some(Ok(first)) => first.get("lifetime").is_some(),
-        _ => text.contains("\"lifetime\"") && text.contains("\"benchmarks\""),
+fn is_page_or_junit(path: &Path) -> bool {
+    let head = program::read_head(path, HEAD_BYTES);
+    let head = String::from_utf8_lossy(&head);
+    let head = head.trim_start_matches('\u{feff}');
+    head.starts_with("<!DOCTYPE html>") && head.contains(" · leasekv</title>")
+        || head.starts_with("<?xml ") && head.contains("\n<testsuite name=\"leasekv\" tests=")
+}
+
+/// Whether the first value of a file is that of a trace, of results, of a history or of grades.
+fn is_output(first: &Object) -> bool {
+    let has_all = |keys: &[&str]| keys.iter().all(|key| first.contains_key(*key));
+    has_text(first, "format", FORMAT)
+        || has_all(&RESULT_KEYS)
+        || has_all(&HISTORY_KEYS)
+        || GRADES_KEYS.iter().any(|keys| first.keys().eq(*keys))
+}
+
+fn has_text(object: &Object, key: &str, text: &str) -> bool {
+    object.get(key).is_some_and(|value| serde_json::from_str::<String>(value.get()).is_ok_and(|it| it == text))
+}
+
+/// The JSON object with which a file begins.
+fn first_object(path: &Path) -> Option<Object> {
+    let mut reader = BufReader::new(File::open(path).ok()?.take(MAX_JSON_BYTES));
+    if reader.fill_buf().ok()?.starts_with(BYTE_ORDER_MARK) {
+        reader.consume(BYTE_ORDER_MARK.len());
     }
+    serde_json::Deserializer::from_reader(reader).into_iter().next()?.ok()
 }

@@ -19,6 +19,7 @@ use super::report_index::ReportIndex;
 use super::selection::{self, Selected, Selection};
 use super::trace_files::TraceFiles;
 use crate::config::{Config, repeated_keys};
+use crate::drivers::python::debugger::Breakpoint;
 use crate::drivers::python::timings::MachineLoad;
 use crate::grading::points::Points;
 use crate::input;
@@ -30,12 +31,26 @@ const MAX_POINTS_BYTES: u64 = 1 << 20;
 /// The line that accompanies the verdict if the built-in replica plays because no other program was found.
 const STAND_IN: &str = "This verdict is about the built-in replica leasekv. To test your own: -r PATH, or run in the folder of 3700kvstore.\n";
 
+/// Why there is no plan. Each text is one line.
+pub(crate) enum Refusal {
+    /// The command has a mistake.
+    Command(String),
+    /// The command is right, but the replica's program cannot be run. The file is that of `--gradescope`.
+    Program(String, Option<OutputFile>),
+}
+
+impl From<String> for Refusal {
+    fn from(mistake: String) -> Refusal {
+        Refusal::Command(mistake)
+    }
+}
+
 /// Checks the options, and makes a plan from them.
 ///
 /// # Errors
 ///
-/// A description of the invalid option, in one line.
-pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
+/// The first mistake in the command, or else what is wrong with the replica's program.
+pub(crate) fn plan(options: &Options) -> Result<Plan, Refusal> {
     let Selection { tests, is_suite } = selection::select(&options.tests, options.config_directory.as_deref())?;
     tests.iter().flat_map(|test| &test.warnings).for_each(|warning| warn(warning));
     let files = tests.iter().map(|test| Path::new(".").join(test.source.path()));
@@ -43,11 +58,18 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
         files.filter(|it| it.is_file()).filter_map(|it| Some(it.parent()?.to_owned())).collect();
     let mut tasks: Vec<Task> =
         tests.into_iter().enumerate().map(|(position, it)| task(position, it, options)).collect();
-    let replicas = replicas(options)?;
-    if !matches!(replicas, ReplicaMode::Embedded(_)) {
+    let replicas = match replicas(options) {
+        Ok(replicas) => Ok(replicas),
+        Err(Refusal::Program(why, _)) => Err(why),
+        Err(mistake) => return Err(mistake),
+    };
+    let is_embedded = matches!(replicas, Ok(ReplicaMode::Embedded(_)));
+    if !is_embedded {
         tasks.iter().try_for_each(|task| refuse_disks(&task.config))?;
     }
-    let is_embedded = matches!(replicas, ReplicaMode::Embedded(_));
+    if let Some(breakpoint) = options.r#break {
+        check_breakpoint(breakpoint, &tasks, is_embedded)?;
+    }
     let is_series = options.seeds.as_ref().is_some_and(|seeds| seeds.count() > 1);
     let is_repeated = options.runs.is_some() || (is_series && !is_embedded);
     let is_sweep = is_repeated || (options.seeds.is_some() && is_embedded);
@@ -68,9 +90,9 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
     ];
     let is_piped = |path: &&PathBuf| is_suite && input::is_stdio(path);
     if let Some((name, _)) = per_task.iter().find(|(_, path)| path.as_ref().is_some_and(is_piped)) {
-        return Err(format!(
+        return Err(Refusal::Command(format!(
             "{name} -: `all`, a pattern or several tests write a file for each test, so it needs a file name"
-        ));
+        )));
     }
     for task in &tasks {
         let wanted = per_task.iter().filter_map(|&(name, path)| Some((name, of_task(path?, task))));
@@ -104,6 +126,10 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, String> {
         let index = outputs.index.as_ref().and_then(ReportIndex::link);
         task.trace_files = TraceFiles { trace: trace?, report: report?, term_key: options.term_key.clone(), index };
     }
+    let replicas = match replicas {
+        Ok(replicas) => replicas,
+        Err(why) => return Err(Refusal::Program(why, outputs.grades.gradescope.map(|(file, _)| file))),
+    };
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
             // Do not plan a separate task for each seed: either there is only one seed, or the replicas are embedded,
@@ -218,17 +244,33 @@ fn refuse_disks(config: &Config) -> Result<(), String> {
     }
 }
 
+/// Checks that `--break` names a replica that can be stopped.
+fn check_breakpoint(breakpoint: Breakpoint, tasks: &[Task], is_embedded: bool) -> Result<(), String> {
+    let [task] = tasks else {
+        return Err("--break needs a single test, not `all` or several tests".to_owned());
+    };
+    if is_embedded {
+        return Err("--break needs a replica in Python, in virtual time: add --virtual and -r PATH".to_owned());
+    }
+    let last = task.config.roster().replica(task.config.replicas - 1);
+    if breakpoint.replica > last {
+        return Err(format!("--break: there is no replica {}. This test has 0000 to {last}", breakpoint.replica));
+    }
+    Ok(())
+}
+
 /// Chooses the replica program and the way to run it. The options for leasekv's own replicas are validated here, so
 /// that a mistake is reported once instead of by every replica.
-fn replicas(options: &Options) -> Result<ReplicaMode, String> {
+fn replicas(options: &Options) -> Result<ReplicaMode, Refusal> {
+    let unusable = |why| Refusal::Program(why, None);
     let read = || parse_options(std::env::var_os(OPTIONS_VARIABLE));
     let program = match program::chosen(options.replica.as_deref()) {
-        Some(program) => program::check(&program)?,
+        Some(program) => program::check(&program).map_err(unusable)?,
         None => program::simulator_path()?,
     };
     let is_own = program::is_own(&program);
     if options.r#virtual && !is_own {
-        program::check_python(&program)?;
+        program::check_python(&program).map_err(unusable)?;
         let machine = match options.slow {
             true => MachineLoad::Overloaded,
             false => MachineLoad::Idle,
@@ -236,7 +278,7 @@ fn replicas(options: &Options) -> Result<ReplicaMode, String> {
         return Ok(ReplicaMode::Python(program, machine));
     }
     if options.slow {
-        return Err("--slow: only a replica in Python can be run on a simulated slow machine".to_owned());
+        return Err("--slow: only a replica in Python can be run on a simulated slow machine".to_owned().into());
     }
     if options.r#virtual {
         return Ok(ReplicaMode::Embedded(Box::new(read()?)));

@@ -70,16 +70,6 @@ pub(super) fn run_keeping(plan: Plan, keeps_source: bool) -> Result<Outcome, Str
 
 /// Executes the planned run, and stops one of its replicas in the debugger.
 pub(super) fn run_to_breakpoint(plan: Plan, breakpoint: Breakpoint) -> Result<Outcome, String> {
-    let [task] = plan.tasks.as_slice() else {
-        return Err("--break needs a single test, not `all` or several tests".to_owned());
-    };
-    if !matches!(plan.replicas, ReplicaMode::Python(..)) {
-        return Err("--break needs a replica in Python, in virtual time: add --virtual and -r PATH".to_owned());
-    }
-    let last = task.config.roster().replica(task.config.replicas - 1);
-    if breakpoint.replica > last {
-        return Err(format!("--break: there is no replica {}. This test has 0000 to {last}", breakpoint.replica));
-    }
     with_context(|context| {
         let mut outcome = perform(plan, Look::Break(breakpoint), true, context)?;
         // The user has quit the debugger.

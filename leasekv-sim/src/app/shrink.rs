@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::jobs::{FinishedRun, News, RunSettings, run_all};
+use super::overwriting::refuse_unless_shrunk;
 use super::plan::{Plan, ReplicaMode, Task};
 use super::runner::{self, BatchStatus, Outcome};
 use crate::config::Config;
@@ -48,6 +49,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Outcome, String> {
         return Err("--shrink needs a single test and a seed that fails in it, not `all` or several tests".to_owned());
     };
     let path = plan.failed_runs_directory.join(format!("{}.seed-{}.shrunk.json", task.config.name, task.seed));
+    refuse_unless_shrunk(&path).map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
     runner::with_context(|context| {
         let paint = Paint::new(context.terminal.colour());
         let heading = output::heading(&task.display_name, &plan.replicas.description(), Some(task.seed), paint);
@@ -218,6 +220,7 @@ impl Search<'_, '_> {
 
     fn save(&self, scenario: &Scenario) -> Result<(), String> {
         (self.path.parent().map_or(Ok(()), super::kept_traces::create_directory))
+            .and_then(|()| refuse_unless_shrunk(&self.path))
             .and_then(|()| fs::write(&self.path, scenario.config_file(&self.task.config, self.task.seed)))
             .map_err(|error| format!("{} cannot be written: {error}", self.path.display()))
     }

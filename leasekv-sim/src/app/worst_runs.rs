@@ -1,6 +1,5 @@
 //! Saves traces of failed runs. For each kind of failure, only the worst run's trace is kept.
 
-use std::fs;
 use std::path::PathBuf;
 
 use super::output_files::Written;
@@ -83,8 +82,7 @@ impl WorstRuns {
         *worst = WorstRun { badness, can_shrink: shrink::applies_to(report) };
         (kind.worst_seed, kind.description) = (report.seed, description);
         if let Some(path) = kept_traces::save(&self.directory, report, trace) {
-            // Ignore an error: a trace that cannot be removed only takes up space.
-            kind.trace.replace(path).into_iter().for_each(|before| drop(fs::remove_file(before)));
+            kind.trace.replace(path).into_iter().for_each(|before| kept_traces::remove(&before));
         }
     }
 

@@ -141,17 +141,29 @@ fn grades_are_written_for_gradescope_and_for_continuous_integration() {
     assert!(stderr(&output).contains("no points for short"));
 }
 
+const OUTPUT_OPTIONS: [&str; 6] = ["--json", "--history", "--trace", "--report", "--gradescope", "--junit"];
+const FOREIGN: &str = "a file that the bench has not written";
+
 #[test]
-fn no_output_overwrites_a_config_a_program_or_an_input() {
+fn no_output_overwrites_an_input_or_a_file_that_the_bench_has_not_written() {
     let bench = finished_run();
     let config = fs::read_to_string(bench.path("short.json")).unwrap();
-    bench.write("other.json", &config);
-    bench.write("draft.json", &format!("// not finished\n{config}"));
-    bench.write("tool", "\u{feff}#!/bin/sh\n");
-    bench.write("raft.py", "import json\n");
-    bench.write("raft.jar", "PK\u{3}\u{4}\0\0");
-    bench.write("points.json", r#"{"default": 1}"#);
-    std::os::unix::fs::symlink("other.json", bench.path("link")).unwrap();
+    let files = [
+        ("other.json", config.as_str()),
+        ("points.json", r#"{"default": 1}"#),
+        ("README.md", "# Notes on leasekv\n"),
+        ("raft.lua", "return {}\n"),
+        ("raft.jar", "PK\u{3}\u{4}\0\0"),
+        ("unfinished.json", "{\"default\": "),
+        ("index.html", "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<title>My leasekv</title>\n"),
+        ("pytest.xml", "<?xml version=\"1.0\"?>\n<testsuites>\n<testsuite name=\"pytest\" tests=\"1\">\n"),
+        ("by-hand.json", r#"{"score": 7, "output": "late", "tests": []}"#),
+        ("seeds.jsonl", "{\"config\": \"crash-1\", \"seed\": 3}\n"),
+    ];
+    for (file, text) in files {
+        bench.write(file, text);
+    }
+    std::os::unix::fs::symlink("README.md", bench.path("link")).unwrap();
     let refuses = |line: &str, option: &str, file: &str, what: &str| {
         let before = fs::read(bench.path(file)).unwrap();
         let output = run(&bench, &format!("{line} {option} {file}"));
@@ -162,36 +174,104 @@ fn no_output_overwrites_a_config_a_program_or_an_input() {
         assert_eq!(output.status.code(), Some(2));
         assert_eq!(fs::read(bench.path(file)).unwrap(), before, "{line} {option} {file}");
     };
-    for option in ["--json", "--history", "--trace", "--report", "--gradescope", "--junit"] {
-        for (file, what) in [
-            ("short.json", "a config"),
-            ("./other.json", "a config"),
-            ("link", "a config"),
-            ("draft.json", "a config"),
-            ("tool", "a program"),
-            ("raft.py", "source code"),
-            ("raft.jar", "a program or another binary file"),
-        ] {
-            refuses("short.json --virtual", option, file, what);
+    for option in OUTPUT_OPTIONS {
+        for file in files.map(|(file, _)| file).into_iter().chain(["short.json", "link"]) {
+            refuses("short.json --virtual", option, file, FOREIGN);
         }
     }
     crate::programs::write(&bench.path("mine"), "#!/bin/sh\n", 0o755);
     fs::hard_link(bench.path("mine"), bench.path("same")).unwrap();
     refuses("-r mine short.json", "--report", "same", "the replica's program");
-    refuses("short.json --virtual --seeds 2", "--report", "other.json", "a config");
+    refuses("short.json --virtual --seeds 2", "--report", "other.json", FOREIGN);
     refuses("short.json --virtual --points points.json", "--gradescope", "points.json", "the file of --points");
     refuses("short.json --virtual --baseline r.jsonl", "--trace", "r.jsonl", "the file of --baseline");
     refuses("--merge r.jsonl", "--report", "./r.jsonl", "a file of --merge");
-    refuses("--from t.jsonl", "--report", "raft.py", "source code");
+    refuses("--from t.jsonl", "--report", "raft.lua", FOREIGN);
+    refuses("--merge r.jsonl", "--junit", "pytest.xml", FOREIGN);
 
-    // Several tests derive their files' names, and `--gradescope` also writes its file after any other error.
+    // Several tests derive their files' names, and `--gradescope` also writes its file if the program cannot be run.
     bench.write("h.other.json", &config);
     for (line, file) in [
         ("short.json other.json --virtual --history h.json", "h.other.json"),
-        ("no-such-test --gradescope other.json", "other.json"),
+        ("-r no-such-program short.json --gradescope other.json", "other.json"),
     ] {
         assert_eq!(run(&bench, line).status.code(), Some(2), "{line}");
         assert_eq!(fs::read_to_string(bench.path(file)).unwrap(), config, "{line}");
+    }
+}
+
+#[test]
+fn a_refused_command_writes_nothing() {
+    let bench = finished_run();
+    bench.write("points.json", r#"{"shrot": 4}"#);
+    run(&bench, "short.json --virtual --gradescope old.json");
+    let files = || {
+        let paths = fs::read_dir(&bench.directory).unwrap().map(|it| it.unwrap().path());
+        paths.map(|path| (path.clone(), fs::read(path).ok())).collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let before = files();
+    for mistake in [
+        "no-such-test",
+        "short.json --points points.json",
+        "short.json --baseline no-such-file",
+        "short.json --junit points.json",
+        "short.json --virtual --slow",
+        "short.json --virtual --break 0000@1",
+        "-r no-such-program short.json --report points.json",
+        "--merge no-such-file",
+    ] {
+        for grades in ["old.json", "new.json"] {
+            let more = if mistake.starts_with("--merge") { "" } else { " --json r.jsonl --trace new.jsonl" };
+            let output = run(&bench, &format!("--gradescope {grades} {mistake}{more}"));
+            assert_eq!(output.status.code(), Some(2), "{mistake}");
+            assert!(files() == before, "{mistake}");
+        }
+    }
+}
+
+#[test]
+fn outputs_go_through_links_into_devices_and_pipes_and_after_a_redirected_log() {
+    let bench = finished_run();
+    let results = fs::read_to_string(bench.path("r.jsonl")).unwrap();
+    let line = |file: &str| format!("short.json --virtual --seed 3 --json {file}");
+    for (link, file) in [("to-trace", "t.jsonl"), ("dangling", "new.jsonl")] {
+        std::os::unix::fs::symlink(file, bench.path(link)).unwrap();
+        run(&bench, &line(link));
+        assert_eq!(fs::read_to_string(bench.path(file)).unwrap(), results);
+    }
+    assert_eq!(stderr(&run(&bench, &line("/dev/null"))), "");
+    assert_eq!(stderr(&run(&bench, &line("/dev/stderr"))), results);
+
+    let log = fs::File::options().append(true).open(bench.write("log", "earlier lines\n")).unwrap();
+    command(&bench, &line("/dev/stderr")).stderr(log).output().unwrap();
+    assert_eq!(fs::read_to_string(bench.path("log")).unwrap(), format!("earlier lines\n{results}"));
+
+    assert!(child::command("mkfifo").arg(bench.path("pipe")).status().unwrap().success());
+    for (line, part) in [(line("pipe"), &*results), ("-r none short.json --gradescope pipe".to_owned(), "\"score\": 0")] {
+        let writer = command(&bench, &line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        assert!(fs::read_to_string(bench.path("pipe")).unwrap().contains(part), "{line}");
+        writer.wait_with_output().unwrap();
+    }
+}
+
+/// Each text is the shortened beginning of an output of 0.1.0.
+#[test]
+fn the_outputs_of_earlier_releases_are_replaced_also_with_windows_line_endings() {
+    let bench = Bench::new(json!({"requests": 1}));
+    for old in [
+        r#"{"command":"./run put --virtual --seed 0","config":"put","passed":false,"seed":0,"virtual":true}"#,
+        r#"{"time_ns":5,"event":"redirect","op":"put","client":"0015","mid":"UQKUuW5sf7GVoQ2a","request":0,"key":"k"}"#,
+        r#"{"event":"start","format":"leasekv-trace","version":1,"config":{"lifetime":5.0}}"#,
+        "{\n  \"output\": \"why\",\n  \"output_format\": \"text\",\n  \"score\": 0\n}",
+        r#"{"execution_time": 1, "output": "", "output_format": "text", "score": 0.0, "tests": []}"#,
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites tests=\"1\">\n<testsuite name=\"leasekv\" tests=\"1\">",
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<title>put, seed 1 · leasekv</title>",
+    ] {
+        for text in [format!("{old}\n"), format!("\u{feff}{old}\n").replace('\n', "\r\n")] {
+            bench.write("old", &text);
+            let output = run(&bench, "short.json --virtual --json old");
+            assert!(stdout(&output).contains("Wrote old"), "{text}{}", stderr(&output));
+        }
     }
 }
 
@@ -200,7 +280,7 @@ fn any_output_replaces_any_earlier_one() {
     let bench = finished_run();
     for file in ["out.json", "out.py"] {
         bench.write(file, "");
-        for option in ["--json", "--history", "--trace", "--report", "--gradescope", "--junit", "--json"] {
+        for option in OUTPUT_OPTIONS.into_iter().chain(["--json"]) {
             let before = fs::read(bench.path(file)).unwrap();
             let output = run(&bench, &format!("short.json --virtual --seed 3 {option} {file}"));
             assert_ne!(fs::read(bench.path(file)).unwrap(), before, "{}", stderr(&output));

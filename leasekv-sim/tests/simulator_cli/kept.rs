@@ -69,6 +69,38 @@ fn git_ignores_kept_traces() {
 }
 
 #[test]
+fn a_file_that_only_has_the_name_of_a_trace_is_neither_replaced_nor_removed() {
+    let (bench, replica) = crashing_replica();
+    fs::create_dir_all(bench.path("kept/recent")).unwrap();
+    let mut names = vec!["kept/short.seed-3.jsonl".to_owned(), ".gitignore".to_owned()];
+    names.extend((3..30).map(|seed| format!("kept/recent/short.seed-{seed}.jsonl")));
+    for name in &names {
+        bench.write(name, "mine");
+    }
+    for (arguments, is_kept) in [
+        ("--keep kept --seed 3", false),
+        ("--keep kept --seed 3 --runs 1", false),
+        ("--keep kept --seed 1", true),
+        ("--keep new/.. --seed 1", true),
+    ] {
+        let output = bench.run(&replica, &arguments.split(' ').collect::<Vec<_>>());
+        assert_eq!(stderr(&output).contains("warning: the trace is not kept"), !is_kept, "{output:?}");
+        assert!(names.iter().all(|name| fs::read(bench.path(name)).unwrap() == b"mine"), "{arguments}");
+    }
+}
+
+#[test]
+fn shrinking_replaces_only_its_own_config() {
+    let bench = Bench::new(json!({}));
+    fs::create_dir(bench.path("failed-runs")).unwrap();
+    for (purpose, is_refused) in [("My own test", true), ("A failing run, cut down by --shrink", false)] {
+        bench.write("failed-runs/short.seed-3.shrunk.json", &json!({"lifetime": 5, "purpose": purpose}).to_string());
+        let output = bench.run("leasekv".as_ref(), &["--virtual", "--seed", "3", "--shrink"]);
+        assert_eq!(stderr(&output).contains("a file that the bench has not written"), is_refused, "{output:?}");
+    }
+}
+
+#[test]
 fn a_trace_that_cannot_be_written_is_only_a_warning() {
     let (bench, replica) = crashing_replica();
     bench.write("failed-runs", "a file is in the way");

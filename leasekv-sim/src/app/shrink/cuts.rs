@@ -43,7 +43,7 @@ impl Scenario {
             event
         };
         let mut file = original.source.clone();
-        file["purpose"] = json!("A failing run, cut down by --shrink");
+        file["purpose"] = json!(crate::app::overwriting::SHRUNK_PURPOSE);
         file["seed"] = json!(seed);
         file["lifetime"] = json!(self.lifetime);
         file["requests"] = json!(self.requests);
