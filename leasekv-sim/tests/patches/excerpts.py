@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import random
 import re
 import statistics
@@ -20,6 +21,8 @@ from mutations import Mutant, mutants
 HERE = Path(__file__).resolve().parent
 # The limits for the median failure, from its verdict on.
 MAX_LINES, MAX_WORDS = 20, 250
+# The share of the failures whose excerpt has the changed line, as this script measures it with its default seed.
+SHARES = {"with_class.py": 0.92, "with_functions.py": 1.0, "with_dataclasses.py": 0.47, "with_roles.py": 0.75}
 LIMITS = {
     "maximum_get_generation_fail_fraction": 0.9,
     "maximum_get_fail_fraction": 0.3,
@@ -80,16 +83,23 @@ def first_failure(bench: Path, source: str) -> Failure | None:
     return next(filter(None, (play(bench, source, test) for test in TESTS)), None)
 
 
-def summary(cases: list[tuple[Mutant, Failure]]) -> tuple[str, bool]:
-    """Returns the figures, and whether the median failure is short enough."""
+def hits_needed(failures: int, share: float) -> int:
+    """The expected number of hits, less two standard deviations, which are at most sqrt(failures) for any share."""
+    return max(0, math.ceil(share * failures - math.sqrt(failures)))
+
+
+def summary(cases: list[tuple[Mutant, Failure]], share: float = 0) -> tuple[str, bool]:
+    """Returns the figures, and whether the median failure is short enough and the hits are near enough to `share`."""
     if not cases:
         return "no mutant failed", False
     has_line = [mutant.line in it.shown() for mutant, it in cases if not mutant.is_removal]
     has_function = [not it.shown().isdisjoint(mutant.function) for mutant, it in cases]
     lines = statistics.median(len(it.text.splitlines()) for _, it in cases)
     words = statistics.median(len(it.text.split()) for _, it in cases)
+    needed = hits_needed(len(has_line), share)
     text = f"the line in {sum(has_line)} of {len(has_line)}, the function in {sum(has_function)} of {len(cases)}"
-    return f"{text}; median {lines:g} lines and {words:g} words", lines <= MAX_LINES and words <= MAX_WORDS
+    text += f"; median {lines:g} lines and {words:g} words" + (f"; the line is needed in {needed}" if needed else "")
+    return text, sum(has_line) >= needed and lines <= MAX_LINES and words <= MAX_WORDS
 
 
 def judge(replica: Path, options: argparse.Namespace) -> bool:
@@ -104,12 +114,12 @@ def judge(replica: Path, options: argparse.Namespace) -> bool:
         cases = [(mutant, it) for mutant, it in zip(chosen, failures) if it and not it.has_ended]
     for mutant, it in cases if options.verbose else []:
         print(f"== {replica.name}:{mutant.line}: {mutant.description}\n{it.text}")
-    text, is_short = summary(cases)
+    text, is_good = summary(cases, SHARES.get(replica.name, 0))
     print(f"{replica.name}, {len(chosen)} mutants: {text}", flush=True)
     if options.baseline:
         again = [(mutant, first_failure(options.baseline.resolve(), mutant.source)) for mutant, _ in cases]
         print(f"  the baseline: {summary([(mutant, it) for mutant, it in again if it])[0]}", flush=True)
-    return is_short
+    return is_good
 
 
 def main() -> int:

@@ -3,7 +3,7 @@
 import ast
 import unittest
 
-from excerpts import HERE, Failure, summary
+from excerpts import HERE, SHARES, Failure, summary
 from mutations import mutants
 
 SOURCE = 'def f(log: list[int], at):\n    """Text."""\n    if "é" != log[at]:\n        return True\n'
@@ -25,3 +25,13 @@ class Excerpts(unittest.TestCase):
         failure = Failure("Why: line 3\n 4 | return\n", False)
         text, _ = summary([(it, failure) for it in mutants(SOURCE)])
         self.assertIn("the line in 1 of 4, the function in 5 of 5;", text)
+
+    def test_too_few_hits_fail(self) -> None:
+        mutant = next(mutants(SOURCE))
+        hit, miss = ((mutant, Failure(f" {line} | text\n", False)) for line in (mutant.line, 9))
+        # Of 25 failures, 20 are expected to be hits, and the margin is 5.
+        self.assertTrue(summary([hit] * 15 + [miss] * 10, 0.8)[1])
+        self.assertFalse(summary([hit] * 14 + [miss] * 11, 0.8)[1])
+
+    def test_each_replica_has_a_share(self) -> None:
+        self.assertEqual(set(SHARES), {it.name for it in HERE.glob("with_*.py")})
