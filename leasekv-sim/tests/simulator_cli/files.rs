@@ -247,7 +247,8 @@ fn outputs_go_through_links_into_devices_and_pipes_and_after_a_redirected_log() 
     assert_eq!(fs::read_to_string(bench.path("log")).unwrap(), format!("earlier lines\n{results}"));
 
     assert!(child::command("mkfifo").arg(bench.path("pipe")).status().unwrap().success());
-    for (line, part) in [(line("pipe"), &*results), ("-r none short.json --gradescope pipe".to_owned(), "\"score\": 0")] {
+    for (line, part) in [(line("pipe"), &*results), ("-r none short.json --gradescope pipe".to_owned(), "\"score\": 0")]
+    {
         let writer = command(&bench, &line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         assert!(fs::read_to_string(bench.path("pipe")).unwrap().contains(part), "{line}");
         writer.wait_with_output().unwrap();

@@ -41,7 +41,8 @@ fn every_file_that_was_written_is_told() {
 #[test]
 fn a_run_that_is_ended_at_once_leaves_no_empty_file_and_an_old_one_as_it_was() {
     let bench = Bench::new(json!({"start_wait": 60}));
-    bench.write("old.html", "old");
+    let old = "<!DOCTYPE html>\n<title>old · leasekv</title>";
+    bench.write("old.html", old);
     let mut command = child::command(simulator());
     command.current_dir(bench.directory.path());
     let replica = bench.script("named", r#"exec "$ECHO" "$@" "$0""#);
@@ -57,7 +58,7 @@ fn a_run_that_is_ended_at_once_leaves_no_empty_file_and_an_old_one_as_it_was() {
     let mut names: Vec<_> = entries.map(|it| it.file_name()).collect();
     names.sort();
     assert_eq!(names, ["old.html", "short.json"]);
-    assert_eq!(fs::read_to_string(bench.path("old.html")).unwrap(), "old");
+    assert_eq!(fs::read_to_string(bench.path("old.html")).unwrap(), old);
 }
 
 #[test]

@@ -155,7 +155,8 @@ fn one_file_for_two_things_is_refused_before_it_is_emptied() {
 #[test]
 fn a_bad_trace_is_named_with_its_line_and_keeps_the_report() {
     let bench = Bench::new(json!({}));
-    bench.write("report.html", "old");
+    let old = "<!DOCTYPE html>\n<title>old · leasekv</title>";
+    bench.write("report.html", old);
     let start = concat!(
         r#"{"event":"start","format":"leasekv-trace","version":1,"config":{},"seed":1,"#,
         r#""replicas":["0000"],"clients":[],"options":{},"command":""}"#,
@@ -180,7 +181,7 @@ fn a_bad_trace_is_named_with_its_line_and_keeps_the_report() {
         assert!(error.starts_with(&format!("error: {said}")), "{error}");
         assert_eq!(error.lines().count(), 1, "{error}");
         let kept = fs::read_to_string(bench.path("report.html")).unwrap();
-        assert_eq!(kept, "old", "{from}");
+        assert_eq!(kept, old, "{from}");
     }
 }
 
