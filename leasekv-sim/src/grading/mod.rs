@@ -97,6 +97,14 @@ fn description(sweep: &Sweep) -> String {
         writeln!(text, "{runs} excused (seed {seeds}{more}): {EXCUSED}. This costs no points.")
             .expect("writing to a string cannot fail");
     }
+    if let Some((seed, why)) = sweep.skipped_faults().next() {
+        let runs = plural(sweep.skipped_faults().count() as u64, "run");
+        writeln!(
+            text,
+            "A fault was skipped in {runs}, and so was not tested. This costs no points.\nSeed {seed}: {why}"
+        )
+        .expect("writing to a string cannot fail");
+    }
     let failed = sweep.samples.iter().filter(|sample| !is_good(sample));
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);

@@ -54,6 +54,8 @@ pub struct Observed {
     pub last_put: Option<Duration>,
     /// Outages that never ended: a leader was killed, and no put succeeded afterwards. Each is `(kill time, leader)`.
     pub unended_outages: Vec<(Duration, Id)>,
+    /// The config's events that did nothing, because they found no replica to act on.
+    pub skipped_faults: Counted<SkippedFault>,
     /// The messages and requests, if the replicas speak JSON and sent no more than can be kept. Dropped when the run
     /// is evaluated.
     pub exchange: Option<Exchange>,
@@ -361,6 +363,16 @@ pub struct TwoLeaders {
     pub one: Id,
     /// The second of the two replicas that claimed to lead.
     pub other: Id,
+}
+
+/// An event of the config that did nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SkippedFault {
+    pub time: Duration,
+    /// A noun such as "kill".
+    pub what: &'static str,
+    /// Whether it was aimed at the leader, and the replicas' messages named no living one.
+    pub lacks_leader: bool,
 }
 
 /// A phase of a run, such as an election. Messages are counted separately for each phase.

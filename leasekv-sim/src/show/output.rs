@@ -220,10 +220,16 @@ fn write_verdict(text: &mut String, report: &Report, first: Option<&Diagnosis>, 
             "{mark}: the run ended after {after:.1} of {total:.1} s, and its figures cover only that time."
         )?;
     }
+    text.extend(skipped_fault(report, paint));
     if report.passed() && report.violates_linearizability() {
         writeln!(text, "The course's program, which does not look at histories, would pass it.")?;
     }
     leniency(report).map_or(Ok(()), |line| writeln!(text, "{line}"))
+}
+
+/// A line for a run that has earned its credit without one of the test's faults.
+fn skipped_fault(report: &Report, paint: Paint) -> Option<String> {
+    Some(format!("{}: {}.\n", paint.apply(Style::new().yellow(), "NOT TESTED"), report.skipped_fault()?))
 }
 
 /// The section of the manual on the rules in which this bench is stricter than the course's program.
@@ -548,6 +554,7 @@ pub(crate) fn line_of_test(
         if report.ended_early() { ", incomplete" } else { "" },
     );
     let _ = write_errors(&mut text, (report, causes), "         ", (told, true), paint);
+    text.extend(skipped_fault(report, paint).map(|line| format!("         {line}")));
     text.extend(leniency(report).map(|line| format!("         {line}\n")));
     if let Some(late) = late(&report.host_delays) {
         text += &format!("         Bench late: {late}\n");

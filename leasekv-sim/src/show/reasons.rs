@@ -97,7 +97,9 @@ pub(super) fn write_hints(
     (report, causes): (&Report, &[Diagnosis]),
     paint: Paint,
 ) -> std::fmt::Result {
-    causes.iter().skip(hints_begin(report)).filter(|it| it.hint).try_for_each(|it| write_hint(text, it, paint))
+    // A skipped fault stands with the verdict.
+    let mut hints = causes.iter().skip(hints_begin(report)).filter(|it| it.hint && it.kind != CauseKind::SkippedFault);
+    hints.try_for_each(|it| write_hint(text, it, paint))
 }
 
 fn write_hint(text: &mut String, hint: &Diagnosis, paint: Paint) -> std::fmt::Result {

@@ -72,6 +72,7 @@ pub(crate) fn tables(sweeps: &[Sweep]) -> String {
             .expect("writing to a string cannot fail");
     }
     incomplete(sweeps, &mut text);
+    skipped_faults(sweeps, &mut text);
     not_passed(sweeps, &mut text);
     text
 }
@@ -103,6 +104,22 @@ fn incomplete(sweeps: &[Sweep], text: &mut String) {
         align(&mut table);
         let meaning = "they ended early, so their figures above cover only a part of the test";
         writeln!(text, "\nincomplete runs ({meaning})\n{table}").expect("writing to a string cannot fail");
+    }
+}
+
+/// Writes a table of the configs with runs that have earned their credit without one of the faults, if there are any.
+fn skipped_faults(sweeps: &[Sweep], text: &mut String) {
+    let mut table = new_table(&["config", "runs", "of", "first seed"]);
+    for sweep in sweeps {
+        if let Some((seed, _)) = sweep.skipped_faults().next() {
+            let (runs, all) = (sweep.skipped_faults().count(), sweep.samples.len());
+            table.add_row([sweep.config.clone(), runs.to_string(), all.to_string(), seed.to_string()]);
+        }
+    }
+    if table.row_count() > 0 {
+        align(&mut table);
+        writeln!(text, "\nruns that passed with a skipped fault (it found no replica to act on)\n{table}")
+            .expect("writing to a string cannot fail");
     }
 }
 

@@ -51,7 +51,13 @@ pub(crate) fn table(reports: &[Report], tests: usize, paint: Paint, columns: Opt
         0 => (String::new(), String::new()),
         excused => (format!("{EXCUSED}\n"), format!(", {excused} excused")),
     };
-    let notes = fitted(&format!("{meaning}{shared}{estimated}{why}"), columns);
+    let skipped: Vec<&str> =
+        reports.iter().filter(|it| it.skipped_fault().is_some()).map(|it| &*it.config.name).collect();
+    let skipped = match skipped.is_empty() {
+        true => String::new(),
+        false => format!("A fault was skipped, and so not tested, in: {}\n", skipped.join(", ")),
+    };
+    let notes = fitted(&format!("{meaning}{shared}{estimated}{why}{skipped}"), columns);
     format!("{table}\n{notes}Passed {passed} out of {tests} tests{excused}\n")
 }
 

@@ -206,6 +206,7 @@ fn sample(line: Line) -> Result<Sample, String> {
         passed: line.passed,
         incomplete: line.incomplete || !line.warnings.is_empty(),
         early_answer: text_of(CauseKind::EarlyAnswer),
+        skipped_fault: text_of(CauseKind::SkippedFault),
         main_cause: line.causes.first().map_or_else(|| line.errors.join("; "), |it| it.text.clone()),
         has_excuse: line.excused,
         no_recovery: text_of(CauseKind::NoRecovery),

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::causes::{self, Diagnosis, RuleInput};
+use super::causes::{self, CauseKind, Diagnosis, RuleInput};
 use super::draw::Draw;
 use super::history_check::Linearizability;
-use super::recovery;
 use super::scoring::{Verdict, judge_by_other_rules};
+use super::{recovery, skipped_faults};
 use crate::config::Config;
 use crate::record::history::HistoryEvent;
 use crate::record::host_delays::HostDelays;
@@ -86,7 +86,7 @@ impl Report {
             causes::blame_late_puts(&input, run.seed, &run.timeline.requests, &mut causes);
         }
         run.observed.exchange = None;
-        Report {
+        let mut report = Report {
             verdict,
             causes,
             observed: run.observed,
@@ -102,7 +102,16 @@ impl Report {
             history: run.history,
             host_delays: run.host_delays,
             timeline: run.timeline,
+        };
+        if report.earns_credit() {
+            report.causes.extend(skipped_faults::hint(&report.observed.skipped_faults));
         }
+        report
+    }
+
+    /// Describes the faults without which the run has earned its credit, if there are any.
+    pub(crate) fn skipped_fault(&self) -> Option<&str> {
+        self.causes.iter().find(|it| it.kind == CauseKind::SkippedFault).map(|it| &*it.fact)
     }
 
     /// Whether the simulation ended the run before its time, for example in a storm or a hang. Such a run is judged,

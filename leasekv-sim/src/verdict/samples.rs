@@ -37,6 +37,8 @@ pub(crate) struct Sample {
     pub violation: Option<String>,
     /// The description of the puts that were acknowledged before a quorum can have had them, if there were any.
     pub early_answer: Option<String>,
+    /// The description of the faults without which the run has earned its credit, if there are any.
+    pub skipped_fault: Option<String>,
     /// The number of client messages that got no answer because the receiver was killed before it had time to respond.
     pub doomed: u64,
     /// The median, the 99th percentile and the maximum of the time from a request's first attempt to its `ok`.
@@ -88,6 +90,7 @@ impl Sample {
             no_recovery: text_of(CauseKind::NoRecovery),
             violation: violation(report, broken),
             early_answer: text_of(CauseKind::EarlyAnswer),
+            skipped_fault: text_of(CauseKind::SkippedFault),
             doomed: report.evidence.doomed,
             request_latency: latency(0.5)
                 .zip(latency(0.99))
@@ -113,6 +116,7 @@ impl Sample {
             no_recovery: None,
             violation: Some(format!("a core stopped: {}", message.replace('\n', " "))),
             early_answer: None,
+            skipped_fault: None,
             doomed: 0,
             request_latency: None,
             outages: Vec::new(),
@@ -158,6 +162,11 @@ impl Sweep {
     /// The number of runs that ended before their time.
     pub(crate) fn incomplete(&self) -> usize {
         self.samples.iter().filter(|sample| sample.incomplete).count()
+    }
+
+    /// The seeds of the runs that have earned their credit without one of the faults, each with its description.
+    pub(crate) fn skipped_faults(&self) -> impl Iterator<Item = (u64, &str)> {
+        self.samples.iter().filter_map(|sample| Some((sample.seed, sample.skipped_fault.as_deref()?)))
     }
 
     /// The values of a metric, in ascending order. Runs without a value are left out.

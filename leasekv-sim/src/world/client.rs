@@ -481,7 +481,18 @@ impl Clients {
                 Reaction::Wrong(text, details)
             }
             None => {
-                let text = format!("ok to a get of {} {WITHOUT_VALUE}", request.key);
+                let key = Arc::clone(&request.key);
+                // Search only for the first few, as above.
+                let puts = self.requests.iter().zip(0_u32..).take_while(|_| counters.incorrect < MAX_EXPLAINED);
+                let acknowledged = puts.filter(|(it, _)| it.op == Op::Put && it.key == key && it.completed.is_some());
+                let text = match acknowledged.max_by_key(|(it, _)| it.completed) {
+                    Some((_, put)) => {
+                        format!(
+                            "put #{put} to {key} had been acknowledged, but get #{number} got an ok {WITHOUT_VALUE}"
+                        )
+                    }
+                    None => format!("ok to a get of {key} {WITHOUT_VALUE}"),
+                };
                 Reaction::Wrong(text, None)
             }
         }

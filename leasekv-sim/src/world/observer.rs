@@ -15,7 +15,7 @@ use crate::record::exchange::{Exchange, Request};
 use crate::record::journal::Fate;
 use crate::record::observed::{
     BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_HOPS, MessageTypeCounts, Misdirected,
-    Observed, ObservedReplica, Phase, Redirected, TwoLeaders, Unanswered, WrongValue, push_example,
+    Observed, ObservedReplica, Phase, Redirected, SkippedFault, TwoLeaders, Unanswered, WrongValue, push_example,
 };
 use leasekv::id::Id;
 
@@ -127,6 +127,10 @@ impl Observer {
 
     pub(super) fn last_put(&self) -> Option<Duration> {
         self.observed.last_put
+    }
+
+    pub(super) fn note_skipped_fault(&mut self, fault: SkippedFault) {
+        self.observed.skipped_faults.add(fault);
     }
 
     pub(crate) fn set_paused(&mut self, replica: usize, paused: bool) {

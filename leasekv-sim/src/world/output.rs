@@ -16,6 +16,7 @@ use crate::fault::FaultKind;
 use crate::protocol::message::Answer;
 use crate::protocol::roster::Roster;
 use crate::record::journal::{Data, Fate, Journal, Message, MessageNumber};
+use crate::record::observed::SkippedFault;
 use crate::record::stats::Counters;
 use crate::record::time::nanoseconds;
 use crate::record::timeline::{Fault, INCORRECT, Timeline};
@@ -76,6 +77,12 @@ impl<P: Clone> Output<P> {
         let text = text.into();
         self.timeline.note(self.now, &text);
         self.push_action(Action::Note(text));
+    }
+
+    /// Records that a fault, such as a "kill", does nothing, and shows `text` to the user.
+    pub(super) fn skip_fault(&mut self, what: &'static str, lacks_leader: bool, text: &str) {
+        self.observer.note_skipped_fault(SkippedFault { time: self.now, what, lacks_leader });
+        self.note(text);
     }
 
     /// Adds a fault, such as a partition, to the run's timeline. Shows `text` to the user.

@@ -662,14 +662,14 @@ impl<P: Clone> Simulation<P> {
                     let text = format!("kills the leader, replica {}", self.leader);
                     self.kill(leader, text, KillMode::Forever);
                 }
-                None => self.output.note("kills no leader: none is known to be alive"),
+                None => self.output.skip_fault("kill", true, "kills no leader: none is known to be alive"),
             }
             self.forget_leader();
         } else if let Some(victim) = self.pick_target(who, None, rng) {
             let text = format!("kills replica {}", self.roster.replica(victim));
             self.kill(victim, text, KillMode::Forever);
         } else {
-            self.output.note("kills no replica: only one is alive");
+            self.output.skip_fault("kill", false, "kills no replica: only one is alive");
         }
     }
 
@@ -685,7 +685,7 @@ impl<P: Clone> Simulation<P> {
             self.stop(replica, how, down);
         } else {
             let text = "stops nobody: no such replica is known to be alive";
-            self.output.note(text);
+            self.output.skip_fault("kill", who == Who::Leader, text);
         }
     }
 
@@ -706,7 +706,9 @@ impl<P: Clone> Simulation<P> {
                 self.output.note_fault(self.network.partition(), text);
                 self.forget_leader();
             }
-            (Sides::LeaderAlone, None) => self.output.note("isolates no leader: none is known"),
+            (Sides::LeaderAlone, None) => {
+                self.output.skip_fault("partition", true, "isolates no leader: none is known")
+            }
             (Sides::Listed(sides), _) => {
                 self.network.split_into(&sides);
                 self.note_split();
@@ -733,10 +735,10 @@ impl<P: Clone> Simulation<P> {
                 let text = format!("cuts messages from {from} to {to}");
                 self.output.note_fault(FaultKind::Cut { cut: (from, to) }, text);
             }
-            (Some(_), Some(_)) => self.output.note("cuts nothing: both ends are the leader"),
+            (Some(_), Some(_)) => self.output.skip_fault("cut", false, "cuts nothing: both ends are the leader"),
             _ => {
                 let text = "cuts nothing: no such replica is known to be alive";
-                self.output.note(text);
+                self.output.skip_fault("cut", false, text);
             }
         }
     }
@@ -744,7 +746,7 @@ impl<P: Clone> Simulation<P> {
     fn pause(&mut self, who: Who, duration: Option<Duration>, rng: &mut StreamRng) {
         let Some(replica) = self.pick_target(who, None, rng) else {
             let text = "pauses nobody: no such replica is known to be alive";
-            return self.output.note(text);
+            return self.output.skip_fault("pause", who == Who::Leader, text);
         };
         let output = &mut self.output;
         let end = duration.map_or(Duration::MAX, |duration| output.now + duration);

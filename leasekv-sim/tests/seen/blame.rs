@@ -18,7 +18,12 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_new_leader_that_commits_nothing_is_not_said_to_wait_for_the_dead,
             an_early_ok_is_not_blamed_for_a_put_that_the_new_leader_has,
             a_class_that_nothing_uses_is_not_shown,
-            a_role_is_no_use_of_the_class_with_its_name
+            a_role_is_no_use_of_the_class_with_its_name,
+            a_method_that_nothing_calls_does_not_get_the_main_mark,
+            a_null_for_an_acknowledged_put_names_that_put_first,
+            rival_leaders_come_before_their_early_oks,
+            votes_are_not_taken_for_requests_whose_term_is_not_recognised,
+            logs_that_differed_long_ago_are_not_blamed_for_a_stall
         ]
     ))
 }
@@ -224,4 +229,96 @@ class Replica:"
         let output = Student::new(CLASS, &edits).play(&json!({"requests": 10}));
         assert_says(why(&output), &[" in on_vote, replica "], &["enter"]);
     }
+}
+
+fn a_method_that_nothing_calls_does_not_get_the_main_mark() {
+    let unused = "def promote(self):
+        self.role = 'leader'
+        self.leader = self.id
+
+    def stand(self):
+        self.role = 'candidate'
+
+    def step_down(";
+    for (mistake, condition) in [
+        (("len(self.votes) >= self.majority", "len(self.votes) > 5"), "if len(self.votes) > 5"),
+        (("self.role, self.leader = \"candidate\", BROADCAST", "self.leader = BROADCAST"), "!= \"candidate\""),
+        (("self.role, self.leader = \"leader\", self.id", "pass"), "!= \"leader\" or"),
+    ] {
+        let student = Student::new(CLASS, &[("def step_down(", unused), mistake]);
+        let output = student.play(&json!({"requests": 10}));
+        let line = student.source[..student.source.find(condition).unwrap()].lines().count();
+        assert_says(why(&output), &[&format!("--> 3700kvstore:{line} in ")], &["in promote", "in stand"]);
+    }
+}
+
+fn a_null_for_an_acknowledged_put_names_that_put_first() {
+    let edits = [(KEEPS_FIRST_VALUE.0, "pass"), (".get(entry[\"key\"], \"\")", ".get(entry['key'])"), REDIRECTS_SLOWLY];
+    let output = Student::new(CLASS, &edits).play(&json!({}));
+    let (first, _) = why(&output).split_once("`value`").expect(&output);
+    assert_says(first, &["put #", " had been acknowledged, but get #"], &["unknown key"]);
+}
+
+fn rival_leaders_come_before_their_early_oks() {
+    let answers_at_once = "elif request['type'] == 'get':
+            self.send(request['src'], 'ok', MID=request['MID'], value=self.store.get(request['key'], ''))
+        else:
+            self.store[request['key']] = request['value']
+            self.send(request['src'], 'ok', MID=request['MID'])
+            entry = ";
+    let hasty = [
+        (LOGS, answers_at_once),
+        ("self.pending[request[\"MID\"]] = {**request, \"term\": self.term}", "pass"),
+        ("self.log.append(entry)", "self.log.append(entry); self.store[entry.get('key')] = entry.get('value')"),
+        (KEEPS_FIRST_VALUE.0, "pass"),
+        REDIRECTS_SLOWLY,
+    ];
+    let all_lead = [
+        ("if message[\"term\"] > self.term:", "if self.role == 'leader':\n            return\n        if False:"),
+        ("self.role, self.leader = \"follower\", src\n        self.reset_timer()", "pass"),
+        (
+            "last = len(self.log) - 1\n",
+            "self.on_vote({'term': self.term, 'voteGranted': True, 'src': self.id})\n        last = 0\n",
+        ),
+        ("len(self.votes) >= self.majority", "len(self.votes) >= 1"),
+    ];
+    let kill = json!({"replicas": 5, "events": events(&[("kill_leader", 2.0)])});
+    assert_says(&Student::new(CLASS, &hasty).play(&kill), &["\nPASSED"], &[]);
+
+    let output = Student::new(CLASS, &[&hasty[..], &all_lead].concat()).play(&kill);
+    let rivals = "  0000, 0001, 0002, 0003 and 0004 named themselves as `leader` at the same time";
+    assert!(why(&output).starts_with(rivals), "{output}");
+    assert_says(why(&output), &["if len(self.votes) >= 1"], &["before a quorum"]);
+
+    // A leader that is cut off is no rival. Its early `ok` is what loses the put.
+    let partition = json!({"replicas": 5, "events": events(&[("part_hard", 1.0), ("part_end", 3.0)])});
+    assert_says(why(&Student::new(CLASS, &hasty).play(&partition)), &["before a quorum"], &["named themselves"]);
+}
+
+fn votes_are_not_taken_for_requests_whose_term_is_not_recognised() {
+    for fields in ["newterm=self.term", "term=self.term - 1, newterm=self.term"] {
+        let request = format!("\"RequestVote\", {fields}");
+        let reads =
+            "message['term'] = message.get('newterm', message.get('term'))\n        if message[\"term\"] > self.term:";
+        let edits = [
+            ("\"RequestVote\", term=self.term", &*request),
+            ("if message[\"term\"] > self.term:", reads),
+            ("len(self.votes) >= self.majority", "len(self.votes) > 5"),
+        ];
+        let student = Student::new(&CLASS.replace("RequestVoteReply", "vote"), &edits);
+        student.play(&json!({"replicas": 5, "requests": 10}));
+        let results = fs::read_to_string(student.folder.path().join("run.json")).unwrap();
+        assert_says(&results, &["`RequestVote` asks for votes", "got answers from a majority"], &["`vote` asks"]);
+    }
+}
+
+fn logs_that_differed_long_ago_are_not_blamed_for_a_stall() {
+    let edits = [
+        ("self.log.append(entry)", "self.log.append(entry if index != 2 else {'term': entry['term'], 'op': 'noop'})"),
+        ("if index > self.commit_index and", "if 15 > index > self.commit_index and"),
+        REDIRECTS_SLOWLY,
+    ];
+    let output = Student::new(CLASS, &edits).play(&json!({}));
+    assert_says(why(&output), &["| if 15 > index"], &["differed"]);
+    assert_says(&output, &["may not concern this failure", "the two differed"], &[]);
 }

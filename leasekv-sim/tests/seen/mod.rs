@@ -38,6 +38,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             an_answer_to_the_wrong_receiver_is_shown,
             missing_variables_are_announced,
             a_passing_run_gets_no_finding,
+            the_verdict_and_the_grades_tell_of_a_skipped_kill,
             the_manual_shows_a_real_session
         ]
     ));
@@ -129,6 +130,34 @@ fn assert_says(text: &str, parts: &[&str], never: &[&str]) {
     for part in never {
         assert!(!text.contains(part), "{part:?} is in {text}");
     }
+}
+
+fn the_verdict_and_the_grades_tell_of_a_skipped_kill() {
+    let hides_leader = ("\"leader\": self.leader,", "\"leader\": BROADCAST if 'Append' in kind else self.leader,");
+    let student = Student::new(CLASS, &[hides_leader, excerpts::REDIRECTS_SLOWLY]);
+    let output = student.play(&json!({"requests": 3, "mix": 0, "events": events(&[("kill_leader", 2.5)])}));
+    let skipped = "the kill aimed at the leader at 4.5";
+    assert_says(&output, &[&format!("\nPASSED short (seed 1)\nNOT TESTED: {skipped}")], &["Hint:"]);
+
+    fs::copy(student.folder.path().join("short.json"), student.folder.path().join("other.json")).unwrap();
+    for (runs, said) in [
+        (
+            "-r ./3700kvstore short.json other.json --virtual",
+            "A fault was skipped, and so not tested, in: short, other",
+        ),
+        ("-r ./3700kvstore short.json --virtual --seeds 2", "runs that passed with a skipped fault"),
+        ("--merge run.json", "runs that passed with a skipped fault"),
+    ] {
+        let output = student.run(&format!("./run {runs} --gradescope g.json --junit j.xml"), "");
+        assert_says(&output, &[said], &["incomplete"]);
+        let [grades, junit] = ["g.json", "j.xml"].map(|it| fs::read_to_string(student.folder.path().join(it)).unwrap());
+        assert_says(&grades, &[skipped, "\"score\": 1.0", "\"status\": \"passed\""], &[]);
+        assert_says(&junit, &[skipped], &["<failure", "<skipped"]);
+    }
+
+    let output =
+        Student::new(CLASS, &[excerpts::REDIRECTS_SLOWLY]).play(&json!({"events": events(&[("kill_leader", 2.5)])}));
+    assert_says(&output, &["\nPASSED"], &["skipped"]);
 }
 
 fn a_stuck_candidate_still_reads() {

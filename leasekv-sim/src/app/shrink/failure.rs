@@ -38,7 +38,9 @@ impl Failure {
             }
             (_, Some(wrong)) => (format!("{kind}: {}", wrong_value_key(wrong)), Some(wrong.time)),
             (CauseKind::Incorrect, None) => (normalize(report.evidence.incorrect.first()?), first_violation()),
-            (CauseKind::NotLinearizable | CauseKind::EarlyAnswer, None) if report.violates_linearizability() => {
+            (CauseKind::NotLinearizable | CauseKind::EarlyAnswer | CauseKind::TwoLeaders, None)
+                if report.violates_linearizability() =>
+            {
                 (kind.to_owned(), first_violation())
             }
             _ => return None,

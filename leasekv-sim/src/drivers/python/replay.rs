@@ -54,7 +54,7 @@ pub(super) fn end(report: &Report, cause: Option<&Diagnosis>, sight: &Sight) -> 
         CauseKind::Crash | CauseKind::CrashAtStart => seen,
         CauseKind::Incorrect => seen.or(incorrect.map(|it| it.0)),
         CauseKind::NotLinearizable => seen.max(wrong_value),
-        CauseKind::EarlyAnswer if wrong_value.is_some() => wrong_value,
+        CauseKind::EarlyAnswer | CauseKind::TwoLeaders if wrong_value.is_some() => wrong_value,
         CauseKind::MessageStorm => {
             return seen.map_or(Duration::MAX, |it| end_of_lasting(report.duration, sight, it, AFTER_FAILURE));
         }

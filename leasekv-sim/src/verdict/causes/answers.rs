@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use super::cause::{RuleInput, join_with_and, plural, seconds};
+use super::breaches::STEP_DOWN_TIME;
+use super::cause::{RuleInput, join_with_and, list, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
+use super::guess::Guess;
 use super::kind::CauseKind;
-use super::reading::{REPLY_TIME, Reading, in_term, senders};
+use super::reading::{REPLY_TIME, Reading, Reign, Role, in_term, senders};
 use super::trail::Trail;
 use super::wrong_value;
-use crate::record::observed::{ANSWERED_BEFORE, DEATH_GRACE_PERIOD, WITHOUT_VALUE, WrongValue};
+use crate::record::observed::{ANSWERED_BEFORE, DEATH_GRACE_PERIOD, Origin, WITHOUT_VALUE, WrongValue};
 use leasekv::id::Id;
 
 /// The report of a failed run mentions redirects to dead replicas if there were at least this many.
@@ -62,12 +64,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
     let mut cause = Diagnosis::new(CauseKind::EarlyAnswer, text).with_evidence(evidence, count);
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
-    let stale = || {
-        reading
-            .filter(|_| input.observed.history_violation.is_some())
-            .and_then(|it| wrong_value::stale_get(it.requests))
-    };
-    let wrong = input.observed.wrong_value.clone().or_else(stale);
+    let wrong = wrong_get(input, reading);
     let explains = match &wrong {
         Some(wrong) => {
             early.examples.iter().any(|it| it.request == wrong.expected_put)
@@ -83,6 +80,55 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
         cause.add_fact(&format!(". Get #{request} missed such a put, #{expected_put}"));
     }
     Some(Diagnosis { hint: !explains, ..cause })
+}
+
+/// The first get that returned a wrong value, or else the one that keeps the history from being linearizable.
+fn wrong_get(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<WrongValue> {
+    let stale = || wrong_value::stale_get(reading.filter(|_| input.observed.history_violation.is_some())?.requests);
+    input.observed.wrong_value.clone().or_else(stale)
+}
+
+/// Reports that a get missed a put because two replicas led side by side: one acknowledged the put, and the other
+/// answered the get. An early `ok` is then only the second cause, because the get would have seen the put with one leader.
+///
+/// Raft allows two leaders while they do not hear from each other, as in a partition. So they count as rivals only if
+/// a message had passed between them before the put was acknowledged, and neither stepped down for it.
+pub(super) fn rival_leaders(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<Diagnosis> {
+    let wrong = wrong_get(input, Some(reading)).filter(|it| {
+        matches!(it.origin, Origin::Empty | Origin::Overwritten(_)) && !wrong_value::is_from_follower(Some(reading), it)
+    })?;
+    let (acknowledged, by) = wrong.acknowledged.filter(|(_, by)| *by != wrong.by)?;
+    let (own, other) = (reading.reign_of(by, acknowledged)?, reading.reign_of(wrong.by, wrong.time)?);
+    let is_rival = |rival: &Reign| {
+        let ends = [(by, rival.leader), (rival.leader, by)];
+        let mut sent = reading.during(own.since.max(rival.since).min(acknowledged), acknowledged).iter();
+        let contact = sent.find(|it| it.passed && it.role == Role::Leads && ends.contains(&(it.from, it.to)));
+        (rival.since..=rival.until).contains(&acknowledged)
+            && contact.is_some_and(|it| it.time + STEP_DOWN_TIME <= own.until.min(rival.until))
+    };
+    if !is_rival(other) {
+        return None;
+    }
+    let mut rivals = vec![own, other];
+    let is_further = |it: &&Reign| ![by, wrong.by].contains(&it.leader) && is_rival(it);
+    rivals.extend(reading.reigns.iter().filter(is_further));
+    rivals.sort_by_key(|it| it.leader);
+    let (get, put) = (wrong.request, wrong.expected_put);
+    let text = format!(
+        "{} named themselves as `leader` at the same time, although messages passed between them. {by} acknowledged \
+         put #{put}, and {} answered get #{get} without it",
+        list(&rivals.iter().map(|it| it.leader).collect::<Vec<_>>()),
+        wrong.by,
+    );
+    let advice = "a replica must lead only with the votes of a majority, and step down when it sees a higher term";
+    let begins =
+        |it: &&Reign| Finding::at(it.since, Some(it.leader), None, format!("{} begins to name itself", it.leader));
+    let mut evidence: Vec<Finding> = rivals.iter().map(begins).collect();
+    evidence.push(Finding::at(acknowledged, Some(by), Some(put), format!("{by} acknowledges put #{put}")));
+    evidence.push(Finding::at(wrong.time, Some(wrong.by), Some(get), format!("{} answers get #{get}", wrong.by)));
+    evidence.sort_by_key(|it| it.time_ns);
+    let guess = reading.guess(Guess::from("they are rival leaders".to_owned()).advising(advice));
+    Some(Diagnosis::new(CauseKind::TwoLeaders, text).with_guess(guess).with_evidence(evidence.into_iter(), 0))
 }
 
 /// Whether a get would have missed its put even if the leader had waited for a majority's replies.

@@ -13,7 +13,7 @@ use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
 use leasekv::id::Id;
 
 /// A leader has ignored a higher term if it goes on for this long.
-const STEP_DOWN_TIME: Duration = Duration::from_millis(300);
+pub(super) const STEP_DOWN_TIME: Duration = Duration::from_millis(300);
 /// The votes of an election, and the replies to the winner's first messages, arrive within this time.
 const VOTING_TIME: Duration = Duration::from_secs(1);
 

@@ -72,7 +72,7 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
     let had_time = |it: &Election| {
         let mut next = reading.during(it.time, it.time + TOGETHER).iter();
         !input.was_down(it.candidate, it.time + TOGETHER)
-            && !next.any(|other| other.passed && other.to == it.candidate && other.term > it.term)
+            && !next.any(|other| other.passed && other.to == it.candidate && it.term.is_some() && other.term > it.term)
     };
     let has_majority = |it: &&&Election| !votes(it).is_empty() && senders(votes(it)).len() + 1 >= reading.majority;
     if let Some(won) = elections.iter().filter(has_majority).find(|it| had_time(it)) {

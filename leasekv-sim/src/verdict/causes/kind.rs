@@ -45,4 +45,5 @@ kinds! {
     TwoLeaders = "two_leaders",
     SilentLeader = "silent_leader",
     IgnoresSigterm = "ignores_sigterm",
+    SkippedFault = "skipped_fault",
 }

@@ -114,6 +114,9 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
     let gets = gets.and_then(|it| silence::unanswered_gets(input, it));
     let unanswered = unanswered.filter(|_| gets.is_none());
     let names_tell_leaders = reading.is_none_or(Reading::only_leaders_name_themselves);
+    let early = answers::early_answer(input, reading);
+    let rivals = reading.filter(|_| early.is_some()).and_then(|it| answers::rival_leaders(input, it));
+    let two_leaders = traffic::two_leaders(input).filter(|_| names_tell_leaders && rivals.is_none());
     let found = [
         hanging::hang(input),
         starting::crash_at_start(input),
@@ -123,7 +126,8 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         starting::crash(input),
         starting::no_second_hello(input),
         answers::incorrect(input),
-        answers::early_answer(input, reading),
+        rivals,
+        early,
         deaf_first,
         wrong,
         wrong_value::not_linearizable(input, reading),
@@ -140,7 +144,7 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         unexplained,
         unanswered,
         traffic::traffic_spike(input),
-        traffic::two_leaders(input).filter(|_| names_tell_leaders),
+        two_leaders,
         traffic::silent_leader(input).filter(|_| names_tell_leaders && !is_deaf),
         starting::ignores_sigterm(input),
     ];

@@ -238,7 +238,7 @@ impl<'a> Message<'a> {
 
     /// Whether this answer is certainly a vote for its receiver in `term`. Some replicas answer only to say yes.
     pub(super) fn grants(&self, term: Option<i64>) -> bool {
-        let is_current = self.term.is_none() || self.term == term;
+        let is_current = self.term.is_none() || term.is_none() || self.term == term;
         self.passed && is_current && !self.is_broadcast && self.agrees.unwrap_or(self.is_plain)
     }
 
@@ -397,7 +397,8 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool, replicas: usize) {
         highest = highest.max(message.term);
     }
     // A type that many send to one is a reply, even if its senders put their own IDs into `leader`.
-    let of_leaders = |used: &Use| 5 * used.as_leader > 4 * used.all && used.senders.len() <= used.receivers.len();
+    let is_reply = |used: &Use| used.senders.len() > used.receivers.len();
+    let of_leaders = |used: &Use| 5 * used.as_leader > 4 * used.all && !is_reply(used);
     let is_named = |kind: &str| has_part(kind, &["vote", "elect", "candida"]);
     let fans_out = |used: &Use| replicas <= 2 || 2 * used.links.len() >= 3 * used.senders.len();
     // Candidates may name themselves, too. Unlike a heartbeat, their type is not repeated, or another one follows it.
@@ -406,8 +407,15 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool, replicas: usize) {
         let is_followed = has_several && used.is_first && used.begins_term > 1;
         of_leaders(used) && used.all >= MIN_BEATS * used.links.len() && !is_followed
     };
-    let asking = uses.iter().filter(|(kind, used)| used.begins_term > 0 && (!is_heartbeat(used) || is_named(kind)));
-    let asking = asking.max_by_key(|(kind, used)| (used.begins_term, is_named(kind))).map(|(kind, _)| kind);
+    let beginning = uses.iter().filter(|(kind, used)| used.begins_term > 0 && (!is_heartbeat(used) || is_named(kind)));
+    let rank = |(kind, used): &(&String, &Use)| (used.begins_term, is_named(kind));
+    // Replies begin the terms if the requests have theirs in a field that is not recognised. The request must then show
+    // by its name or by its many receivers what it is, and any term that it seems to have is not the one that it asks for.
+    let has_hidden_term = beginning.clone().max_by_key(rank).is_some_and(|(_, used)| is_reply(used));
+    let may_ask = |(kind, used): &(&String, &Use)| {
+        !is_reply(used) && (!has_hidden_term || is_named(kind) || used.is_first && fans_out(used))
+    };
+    let asking = beginning.filter(may_ask).max_by_key(rank).map(|(kind, _)| kind);
     // Some leaders name themselves only to clients. Their types are those that one replica sends to many.
     let are_unnamed =
         has_led && highest.is_some() && !uses.iter().any(|(kind, used)| Some(kind) != asking && of_leaders(used));
@@ -423,6 +431,7 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool, replicas: usize) {
         };
         if Some(&message.kind) == asking {
             message.role = Role::Asks;
+            message.term.take_if(|_| has_hidden_term);
         } else if leads && (fans_out(used) || leading.contains(&(message.term, message.from))) {
             leading.insert((message.term, message.from));
             message.role = Role::Leads;

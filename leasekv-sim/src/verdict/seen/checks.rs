@@ -20,7 +20,7 @@ use super::puts::{MIN_PUTS, Puts, is_named_log};
 use super::recorded_run::{Header, Point, REACTION_TIME, RecordedRun, format_value, list_ids};
 use super::roles::{Reign, Roles};
 use crate::record::exchange::Request;
-use crate::record::sight::{Edit, Scope, SourceLocation, Value};
+use crate::record::sight::{Edit, Read, Scope, SourceLocation, Value};
 use crate::verdict::causes::{join_with_and, refuses, seconds};
 use leasekv::id::Id;
 
@@ -103,6 +103,23 @@ pub(super) struct Difference<'a> {
     pub until: Duration,
     /// The values of the follower's and the sender's put at the first index that differs.
     pub values: [Option<&'a str>; 2],
+    /// The message with which the difference began.
+    append: &'a Read,
+}
+
+impl Difference<'_> {
+    /// Whether the follower has answered a later message of that type without refusing it. Replication then goes on.
+    pub(super) fn is_overlooked(&self, run: &RecordedRun<'_>) -> bool {
+        let (id, kind) = (self.violation.point.id, Header::of(&self.append.text).kind);
+        let later = run.replica(id).sends.iter().filter(|sent| sent.order > self.append.order);
+        later.filter(|sent| !refuses(&sent.text)).any(|sent| {
+            run.triggering_read(run.before_send(id, sent)).is_some_and(|read| {
+                let header = Header::of(&read.text);
+                let is_reply = sent.header.as_ref().is_some_and(|(to, _)| Some(*to) == header.src);
+                read.order > self.append.order && header.kind == kind && is_reply
+            })
+        })
+    }
 }
 
 /// The puts in a replica's log, by index.
@@ -186,9 +203,8 @@ pub(super) fn logs<'a>(run: &RecordedRun<'a>, puts: &Puts<'a>, roles: &Roles<'_>
         let own = &logs[usize::from(id.0)].slots;
         let Some((index, value)) = added.and_then(|index| Some((index, (*own.get(index)?)?))) else { continue };
         let brought = reads.iter().rev().take(MAX_READS_BACK).find(|read| read.text.contains(value));
-        let Some((sender, sent)) = brought.and_then(|read| run.send_of(read)).filter(|send| send.0 != id) else {
-            continue;
-        };
+        let Some(append) = brought else { continue };
+        let Some((sender, sent)) = run.send_of(append).filter(|send| send.0 != id) else { continue };
         let other = &logs[usize::from(sender.0)];
         // The sender's current log proves nothing if it was truncated after the send, or lacks the put.
         if other.truncated_at >= sent.time || !other.slots.contains(&Some(value)) {
@@ -227,7 +243,7 @@ pub(super) fn logs<'a>(run: &RecordedRun<'a>, puts: &Puts<'a>, roles: &Roles<'_>
                     Violation { rule: Rule::Logs, point, text, locations: run.change_stack(point).to_vec() };
                 let values = [own[at], other.slots.get(at).copied().flatten()];
                 open.insert(id, found.len());
-                found.push(Difference { violation, sender, until: Duration::MAX, values });
+                found.push(Difference { violation, sender, until: Duration::MAX, values, append });
             }
         }
     }

@@ -179,6 +179,23 @@ fn collect_findings(
             }
             return Some(());
         }
+        // Rival leaders that explain a wrong value. The later election is the one that should not have been won.
+        CauseKind::TwoLeaders if !cause.hint => {
+            let rivals = cause.evidence.iter().filter(|item| item.request.is_some()).filter_map(|item| {
+                watched
+                    .roles
+                    .reign_at(run.after(item.replica?, Duration::from_nanos(item.time_ns?).min(run.watched_until?)))
+            });
+            let reign = rivals.max_by_key(|reign| reign.start.time)?;
+            match checks::votes(run, &watched.roles, reign) {
+                None => {
+                    let text = checks::describe_becoming_leader(run, reign);
+                    notes.add_explained(run, reign.start, text, run.change_stack(reign.start));
+                }
+                violation => notes.add_violation(run, violation),
+            }
+            return Some(());
+        }
         CauseKind::MessageStorm => locations::storm(run, notes),
         CauseKind::RedirectsInACircle | CauseKind::RedirectsToTheDead => {
             _ = locations::refusals(run, cause, "redirect", notes)

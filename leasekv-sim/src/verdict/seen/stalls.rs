@@ -11,7 +11,8 @@
 //!    the statements that would send or assign it.
 //!
 //! For example, `ok` is sent under `if role == LEADER`, and that role is assigned under `if votes > 5`. If no replica
-//! assigns the role any more, the second condition is reported.
+//! assigns the role any more, the second condition is reported. If the role is assigned only in a method that nothing
+//! calls, the first one is.
 //!
 //! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
 //!
@@ -84,6 +85,22 @@ impl Stall {
         })
     }
 
+    /// The last evaluation of `test`, as the blocker of `skipped`. `None` if it lies outside the watched time.
+    fn last_evaluation<'a>(
+        self,
+        run: &RecordedRun<'a>,
+        test: &'a Statement,
+        skipped: &'a Statement,
+    ) -> Option<Blocker<'a>> {
+        // A replica may still be handling a message when the watched time ends, so allow a margin.
+        let (time, id) =
+            self.last_run(run, test).filter(|last| run.is_watched(last.0.saturating_sub(REACTION_TIME)))?;
+        let probe =
+            run.replica(id).probes.iter().rfind(|probe| run.is_probe_of(probe, test) && run.is_watched(probe.time));
+        let point = probe.map_or_else(|| run.after(id, time), |probe| run.at_probe(id, probe));
+        Some(Blocker { test, point, probe, skipped })
+    }
+
     /// The same stall, but for all replicas.
     fn anywhere(self) -> Stall {
         Stall { id: None, ..self }
@@ -126,7 +143,37 @@ struct Search<'v, 'a> {
 
 impl<'a> Search<'_, 'a> {
     fn blockers_of_all(&mut self, stall: Stall, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
-        wanted.iter().filter_map(|statement| self.blockers_of(stall, statement)).flatten().collect()
+        let (mut found, mut uncalled) = (Vec::new(), Vec::new());
+        for &statement in wanted {
+            let blockers = self.blockers_of(stall, statement).unwrap_or_default();
+            let assigns_role = statement.writes.iter().any(|path| is_role_or_type(path) || path.ends_with("leader"));
+            match blockers.first() {
+                Some(&def) if assigns_role && blockers.iter().all(|it| it.test.kind == Kind::Function) => {
+                    uncalled.push((statement, def));
+                }
+                _ => found.extend(blockers),
+            }
+        }
+        // A method that assigns the role and that nothing calls is often left over from an earlier design. So it counts
+        // only if nothing else explains the stall, and the condition that waits for its role is the blocker.
+        if found.is_empty() {
+            found.extend(uncalled.into_iter().map(|(statement, def)| self.awaiting(stall, statement).unwrap_or(def)));
+        }
+        found
+    }
+
+    /// A condition that still runs, and tests a variable for the word that `assignment` would give it. One that has led
+    /// the search here is preferred.
+    fn awaiting(&self, stall: Stall, assignment: &'a Statement) -> Option<Blocker<'a>> {
+        let assigns = |path: &str| assignment.writes.iter().any(|target| last_part(target) == last_part(path));
+        let tests = self.run.code.statements().filter(|test| {
+            test.kind == Kind::Test
+                && stall.runs(self.run, test)
+                && test.names(Role::Read).any(assigns)
+                && test.names(Role::Word).any(|word| assignment.part(Role::Word, word).is_some())
+        });
+        let blockers = tests.filter_map(|test| stall.last_evaluation(self.run, test, assignment));
+        blockers.max_by_key(|it| (self.visited.contains(&(it.test.source, it.test.line)), it.point.time))
     }
 
     /// Marks a statement as visited. `None` if it was visited before, or the search has reached its limit.
@@ -156,13 +203,8 @@ impl<'a> Search<'_, 'a> {
             }
         };
         self.visit(test)?;
-        // A replica may still be handling a message when the watched time ends, so allow a margin.
-        let (time, id) =
-            stall.last_run(run, test).filter(|last| run.is_watched(last.0.saturating_sub(REACTION_TIME)))?;
-        let probe =
-            run.replica(id).probes.iter().rfind(|probe| run.is_probe_of(probe, test) && run.is_watched(probe.time));
-        let point = probe.map_or_else(|| run.after(id, time), |probe| run.at_probe(id, probe));
-        let decided = probe.and_then(|probe| probe.expressions.first());
+        let blocker = stall.last_evaluation(run, test, skipped)?;
+        let decided = blocker.probe.and_then(|probe| probe.expressions.first());
         let values: Vec<&str> =
             decided.iter().flat_map(|expression| &expression.values).map(|named| named.1.trim_matches('\'')).collect();
         let span = decided.map_or(test.span(), |expression| expression.span);
@@ -197,9 +239,10 @@ impl<'a> Search<'_, 'a> {
                 || words.clone().all(|word| ["get", "put"].contains(&word))
                     && run.ids().flat_map(|id| &run.replica(id).reads).all(|read| run.sender(read).is_none())
         } else {
-            code.waits(test) && run.replica(id).reads.last().is_none_or(|read| read.time < stall.since + GRACE)
+            code.waits(test)
+                && run.replica(blocker.point.id).reads.last().is_none_or(|read| read.time < stall.since + GRACE)
         };
-        Some(if earlier.is_empty() && !is_blameless { vec![Blocker { test, point, probe, skipped }] } else { earlier })
+        Some(if earlier.is_empty() && !is_blameless { vec![blocker] } else { earlier })
     }
 
     /// The blockers of a function that is not called. `function` is its `def`, and `first` is its first statement that

@@ -114,8 +114,9 @@ fn explain_since(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis
     );
     let leader = reign.map(|reign| reign.start.id);
     // Report a lasting difference between logs only if it involves the leader. If there is no leader, differing logs
-    // are not the reason why the requests wait.
-    let mut lasting = watched.differences.iter().filter(|difference| difference.until > until);
+    // are not the reason why the requests wait. Nor are they if the follower has confirmed appends in spite of them.
+    let mut lasting =
+        watched.differences.iter().filter(|difference| difference.until > until && !difference.is_overlooked(run));
     let difference =
         lasting.find(|difference| [Some(difference.sender), Some(difference.violation.point.id)].contains(&leader));
     notes.add_violation(run, difference.map(|difference| difference.violation.clone()));
