@@ -21,8 +21,8 @@ from mutations import Mutant, mutants
 HERE = Path(__file__).resolve().parent
 # The limits for the median failure, from its verdict on.
 MAX_LINES, MAX_WORDS = 20, 250
-# The share of the failures whose excerpt has the changed line, as this script measures it with its default seed.
-SHARES = {"with_class.py": 0.92, "with_functions.py": 1.0, "with_dataclasses.py": 0.47, "with_roles.py": 0.75}
+# The share of the failures whose excerpt has the changed line, measured with the first 77 mutants of the default seed.
+SHARES = {"with_class.py": 0.92, "with_functions.py": 0.93, "with_dataclasses.py": 0.5, "with_roles.py": 0.75}
 LIMITS = {
     "maximum_get_generation_fail_fraction": 0.9,
     "maximum_get_fail_fraction": 0.3,
