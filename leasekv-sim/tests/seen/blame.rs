@@ -291,7 +291,7 @@ fn rival_leaders_come_before_their_early_oks() {
     assert_says(why(&output), &["if len(self.votes) >= 1"], &["before a quorum"]);
 
     // A leader that is cut off is no rival. Its early `ok` is what loses the put.
-    let partition = json!({"replicas": 5, "events": events(&[("part_hard", 1.0), ("part_end", 3.0)])});
+    let partition = json!({"clients": 3, "events": events(&[("isolate_leader", 0.1), ("part_end", 2.5)])});
     assert_says(why(&Student::new(CLASS, &hasty).play(&partition)), &["before a quorum"], &["named themselves"]);
 }
 
