@@ -9,7 +9,6 @@
 //! | [`violation`] | errors that fail every run, such as broken invariants and wrong answers |
 //! | [`causes`] | the causes of a failure |
 //! | `recovery` | decides whether a correct cluster never recovered from a fault |
-//! | `skipped_faults` | tells that a run has earned its points without one of the test's faults |
 //! | `seen` | adds to the causes what was seen inside Python replicas |
 //! | [`costs`] | the reasons why a metric missed the best grade |
 //! | [`report`] | a run with all of these results |
@@ -31,6 +30,5 @@ pub(crate) mod report;
 pub(crate) mod samples;
 pub(crate) mod scoring;
 pub(crate) mod seen;
-mod skipped_faults;
 pub(crate) mod stored;
 pub(crate) mod violation;

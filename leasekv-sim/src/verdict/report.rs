@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::causes::{self, CauseKind, Diagnosis, RuleInput};
 use super::draw::Draw;
 use super::history_check::Linearizability;
+use super::recovery;
 use super::scoring::{Verdict, judge_by_other_rules};
-use super::{recovery, skipped_faults};
 use crate::config::Config;
 use crate::record::history::HistoryEvent;
 use crate::record::host_delays::HostDelays;
@@ -104,7 +104,7 @@ impl Report {
             timeline: run.timeline,
         };
         if report.earns_credit() {
-            report.causes.extend(skipped_faults::hint(&report.observed.skipped_faults));
+            report.causes.extend(causes::skipped_fault(&report.observed.skipped_faults));
         }
         report
     }

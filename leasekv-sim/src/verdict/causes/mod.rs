@@ -17,6 +17,7 @@
 //! | `standstill` | rules about puts that are no longer acknowledged, and repeated `fail`s |
 //! | `silence` | rules about requests that are never answered |
 //! | `late_puts` | the rule about first puts that are answered too late |
+//! | `skipped_faults` | tells that a run has earned its points without one of the test's faults |
 //! | `traffic` | rules about message storms, silent leaders, two leaders, and printed output |
 //! | `fields` | what one message between replicas says; no rules |
 //! | `reading` | terms, elections and leaders, as the replicas' own messages show them; no rules |
@@ -39,6 +40,7 @@ mod late_puts;
 mod reading;
 mod replication;
 mod silence;
+mod skipped_faults;
 mod standstill;
 mod starting;
 mod text;
@@ -59,6 +61,7 @@ pub(super) use fields::refuses;
 pub(crate) use guess::{Claim, Guess};
 pub(crate) use kind::CauseKind;
 pub(super) use late_puts::blame_late_puts;
+pub(super) use skipped_faults::skipped_fault;
 pub(crate) use text::Evidence;
 pub(super) use traffic::by_count;
 
