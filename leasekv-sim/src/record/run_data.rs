@@ -58,4 +58,6 @@ pub struct Evidence {
     pub deaths: Vec<String>,
     /// Descriptions of the first few incorrect messages and values that replicas sent.
     pub incorrect: Vec<String>,
+    /// Whether a message was rejected for its form. It may have been an answer, so no replica is known to be silent.
+    pub has_malformed: bool,
 }

@@ -14,13 +14,6 @@ use leasekv::id::Id;
 const MAX_LEADERS: usize = 10_000;
 /// The timeline stores at most this many of the simulator's messages to the user. A typical run has a few dozen.
 const MAX_NOTES: usize = 1_000;
-/// Begins the note about an incorrect message or value.
-pub(crate) const INCORRECT: &str = "INCORRECT: ";
-/// Begins the note about an attempt that counts as a failure. These notes are added when the run ends, beyond
-/// [`MAX_NOTES`].
-pub(crate) const FAILURE: &str = "FAILURE: ";
-/// Begins the note about the request that waited longest for its `ok`. It is also added when the run ends.
-pub(crate) const SLOWEST: &str = "SLOWEST: ";
 
 /// The timeline of a run. Each list is in the order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,6 +28,12 @@ pub struct Timeline {
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user, including those about faults.
     pub notes: Vec<Note>,
+    /// The first incorrect messages and values.
+    pub incorrect: Vec<Note>,
+    /// The first attempts that count as failures.
+    pub failures: Vec<Note>,
+    /// The request that waited longest for its `ok`.
+    pub slowest: Option<Note>,
     /// The start and completion time of each request. The completion time is `None` for an unfinished request.
     pub requests: Vec<(Duration, Option<Duration>)>,
 }
@@ -272,17 +271,20 @@ impl TryFrom<RawFault> for Fault {
 impl Timeline {
     /// The times and descriptions of the first incorrect messages and values.
     pub(crate) fn incorrect(&self) -> impl Iterator<Item = (Duration, &str)> {
-        self.notes.iter().filter_map(|it| Some((it.time, it.text.strip_prefix(INCORRECT)?)))
+        self.incorrect.iter().map(|it| (it.time, &*it.text))
     }
 
-    /// The descriptions of the first attempts that count as failures.
-    pub(crate) fn failures(&self) -> impl Iterator<Item = &str> {
-        self.notes.iter().filter_map(|it| it.text.strip_prefix(FAILURE))
+    /// Sets `failures` and `slowest` at the end of a run, and adds them to the notes, beyond [`MAX_NOTES`].
+    pub(crate) fn note_requests(&mut self, failures: Vec<Note>, slowest: Option<Note>) {
+        let all = failures.iter().map(|it| ("FAILURE", it)).chain(slowest.iter().map(|it| ("SLOWEST", it)));
+        self.notes.extend(all.map(|(label, it)| Note { time: it.time, text: format!("{label}: {}", it.text) }));
+        self.notes.sort_by_key(|it| it.time);
+        (self.failures, self.slowest) = (failures, slowest);
     }
 
     /// The description of the slowest request; `None` if no request got `ok`.
     pub(crate) fn slowest(&self) -> Option<&str> {
-        self.notes.iter().find_map(|it| it.text.strip_prefix(SLOWEST))
+        Some(&self.slowest.as_ref()?.text)
     }
 
     /// Records a leader change. If the list is full, the change is only counted.

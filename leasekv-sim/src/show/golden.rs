@@ -16,7 +16,7 @@ use crate::record::journal::Fate;
 use crate::record::observed::{Duplicate, MessageTypeCounts, Observed, Unanswered};
 use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
-use crate::record::timeline::{FAILURE, Note, Timeline};
+use crate::record::timeline::{Note, Timeline};
 use crate::trace::results;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::report::Report;
@@ -69,6 +69,7 @@ pub(crate) fn report() -> Report {
             has_leader: true,
             deaths: Vec::new(),
             incorrect: Vec::new(),
+            has_malformed: false,
         },
         warnings: vec!["a warning".to_owned()],
         verdict: Verdict {
@@ -94,7 +95,7 @@ pub(crate) fn report() -> Report {
             is_estimated: false,
         },
         timeline: Timeline {
-            notes: vec![Note { time: Duration::from_millis(7012), text: format!("{FAILURE}the first failure") }],
+            failures: vec![Note { time: Duration::from_millis(7012), text: "the first failure".to_owned() }],
             ..Timeline::default()
         },
     }

@@ -71,7 +71,7 @@ fn duplicates(report: &Report) -> Vec<String> {
 
 /// Names the first attempts that count as failures, and counts the others.
 pub(crate) fn failures(report: &Report) -> Vec<String> {
-    let mut lines: Vec<String> = report.timeline.failures().map(str::to_owned).collect();
+    let mut lines: Vec<String> = report.timeline.failures.iter().map(|it| it.text.clone()).collect();
     lines.extend(more(failure_count(&report.counters, &report.evidence), lines.len()));
     lines
 }

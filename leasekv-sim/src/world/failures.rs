@@ -10,7 +10,7 @@ use crate::fault::FaultKind;
 use crate::protocol::message::{AnswerKind, Mid};
 use crate::record::journal::Fate;
 use crate::record::observed::Unanswered;
-use crate::record::timeline::{FAILURE, Fault, Note, SLOWEST};
+use crate::record::timeline::{Fault, Note};
 use leasekv::id::Id;
 
 /// How many failures are described. Further ones are only counted.
@@ -63,11 +63,11 @@ impl Failures {
                 None => "no retry got `ok`".to_owned(),
             };
             let outcome = format!("{} answered `fail` at {}; {retry}", answer.by, seconds(answer.time));
-            Some(note(FAILURE, *mid, &attempt, &outcome))
+            Some(note(*mid, &attempt, &outcome))
         });
         let open = unanswered.iter().take(MAX_DESCRIBED).filter_map(|open| {
             let attempt = clients.attempt(open.mid)?;
-            Some(note(FAILURE, open.mid, &attempt, &self.outcome(open, attempt.is_doomed, faults, has_incorrect)))
+            Some(note(open.mid, &attempt, &self.outcome(open, attempt.is_doomed, faults, has_incorrect)))
         });
         let mut notes: Vec<Note> = refused.chain(open).collect();
         notes.sort_by_key(|it| it.time);
@@ -104,7 +104,7 @@ pub(super) fn describe_slowest(clients: &Clients) -> Option<Note> {
         [_, .., (last, _)] => format!(" and {} attempts, the last with MID {last}", attempts.len()),
         _ => String::new(),
     };
-    Some(note(SLOWEST, *mid, first, &format!("`ok` after {:.3} ms{retries}", waited.as_secs_f64() * 1e3)))
+    Some(note(*mid, first, &format!("`ok` after {:.3} ms{retries}", waited.as_secs_f64() * 1e3)))
 }
 
 /// Describes the faults that may have kept replica `id` from answering a request sent at `sent`: a pause, and its first
@@ -143,10 +143,9 @@ fn pauses_of(id: Id, faults: &[Fault]) -> Vec<(Duration, Option<Duration>)> {
     pauses
 }
 
-fn note(prefix: &str, mid: Mid, attempt: &SentAttempt, outcome: &str) -> Note {
+fn note(mid: Mid, attempt: &SentAttempt, outcome: &str) -> Note {
     let SentAttempt { time, client, op, request, .. } = *attempt;
-    let text =
-        format!("{prefix}at {}, {} #{request} of client {client}, MID {mid}: {outcome}", seconds(time), op.name());
+    let text = format!("at {}, {} #{request} of client {client}, MID {mid}: {outcome}", seconds(time), op.name());
     Note { time, text }
 }
 

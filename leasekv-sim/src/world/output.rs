@@ -19,7 +19,7 @@ use crate::record::journal::{Data, Fate, Journal, Message, MessageNumber};
 use crate::record::observed::SkippedFault;
 use crate::record::stats::Counters;
 use crate::record::time::nanoseconds;
-use crate::record::timeline::{Fault, INCORRECT, Timeline};
+use crate::record::timeline::{Fault, Note, Timeline};
 use leasekv::id::Id;
 
 /// How many incorrect messages or values are described to the user. Further ones are only counted.
@@ -37,8 +37,8 @@ pub(super) struct Output<P> {
     pub(super) journal: Option<Journal<P>>,
     /// The ongoing outages, each caused by killing a leader, as (time of the kill, leader's ID).
     pub(super) outages: Vec<(Duration, Id)>,
-    /// Error descriptions for the first few incorrect messages or values that replicas sent.
-    pub(super) incorrect: Vec<String>,
+    /// Whether a message was rejected for its form.
+    pub(super) has_malformed: bool,
     /// The queued actions, such as delivering a message. Each delivery is paired with the message's ID in the trace.
     actions: VecDeque<(Action<P>, MessageNumber)>,
 }
@@ -52,7 +52,7 @@ impl<P: Clone> Output<P> {
             timeline: Timeline::default(),
             journal: None,
             outages: Vec::new(),
-            incorrect: Vec::new(),
+            has_malformed: false,
             actions: VecDeque::new(),
         }
     }
@@ -105,12 +105,12 @@ impl<P: Clone> Output<P> {
     /// Records that a replica sent an incorrect message or value. The first few cases are noted, and the first is shown.
     pub(super) fn note_incorrect(&mut self, text: String) {
         self.counters.incorrect += 1;
-        if self.incorrect.len() < MAX_INCORRECT_TEXTS {
-            match self.incorrect.is_empty() {
-                true => self.note(format!("{INCORRECT}{text}")),
-                false => self.timeline.note(self.now, &format!("{INCORRECT}{text}")),
+        if self.timeline.incorrect.len() < MAX_INCORRECT_TEXTS {
+            match self.timeline.incorrect.is_empty() {
+                true => self.note(format!("INCORRECT: {text}")),
+                false => self.timeline.note(self.now, &format!("INCORRECT: {text}")),
             }
-            self.incorrect.push(text);
+            self.timeline.incorrect.push(Note { time: self.now, text });
         }
     }
 

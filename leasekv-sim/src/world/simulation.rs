@@ -316,7 +316,7 @@ impl<P: Clone> Simulation<P> {
     /// When the run has failed, if it has, as far as that is known before its end: at the first incorrect message or value,
     /// or else when puts were last acknowledged.
     pub(crate) fn likely_failure(&self) -> Duration {
-        let incorrect = self.output.incorrect.first().and_then(|_| self.output.timeline.incorrect().next());
+        let incorrect = self.output.timeline.incorrect().next();
         incorrect.map(|(time, _)| time).or(self.output.observer.last_put()).unwrap_or(self.config.start_wait)
     }
 
@@ -342,7 +342,7 @@ impl<P: Clone> Simulation<P> {
                 self.output.observer.note_cut_off(replica);
             }
         }
-        let Output { now, mut counters, observer, mut timeline, outages, incorrect, .. } = self.output;
+        let Output { now, mut counters, observer, mut timeline, outages, has_malformed, .. } = self.output;
         // If no put was acknowledged after the kill of a leader, the outage lasts until the end of the run.
         let lasted = outages.iter().map(|(since, _)| now - *since);
         counters.outages.extend(lasted);
@@ -353,14 +353,8 @@ impl<P: Clone> Simulation<P> {
         let mut observed = observer.into_observed(outages);
         observed.hang = self.hang;
         let has_incorrect = counters.incorrect > 0;
-        timeline.notes.extend(self.failures.describe(
-            &self.clients,
-            &observed.unanswered,
-            &timeline.faults,
-            has_incorrect,
-        ));
-        timeline.notes.extend(describe_slowest(&self.clients));
-        timeline.notes.sort_by_key(|it| it.time);
+        let failures = self.failures.describe(&self.clients, &observed.unanswered, &timeline.faults, has_incorrect);
+        timeline.note_requests(failures, describe_slowest(&self.clients));
         let evidence = Evidence {
             unanswered_get: unanswered.gets,
             unanswered_put: unanswered.puts,
@@ -372,7 +366,8 @@ impl<P: Clone> Simulation<P> {
             any_put_acknowledged: self.clients.any_put_acknowledged(),
             has_leader: !self.leader.is_unknown(),
             deaths,
-            incorrect,
+            incorrect: timeline.incorrect.iter().map(|it| it.text.clone()).collect(),
+            has_malformed,
         };
         RunData {
             config: self.config,
@@ -481,6 +476,7 @@ impl<P: Clone> Simulation<P> {
             self.output.observer.note_missing_hello(from, format!("malformed: {why}"));
         }
         let from = self.roster.replica(from);
+        self.output.has_malformed = true;
         self.output.note_incorrect(format!("malformed message from {from}: {why}"));
     }
 
@@ -904,6 +900,7 @@ impl<P: Clone> Simulation<P> {
         }
         self.turn.note_input();
         let id = self.roster.replica(replica);
+        self.output.has_malformed = true;
         self.output.note_incorrect(format!("unreadable datagram from {id}: {why}"));
         let text = format!("replica {id} is closed and counts as dead, because its datagram is {why}");
         self.note_death(replica, why, true, text);

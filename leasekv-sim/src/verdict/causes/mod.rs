@@ -85,7 +85,7 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         Some(it) if it.is_explained && !only_redirects => (Some(it.cause), None),
         other => (None, other.map(|it| it.cause)),
     };
-    let knows_answers = !standstill::has_malformed(input);
+    let knows_answers = !input.evidence.has_malformed;
     let unanswered = silence::unanswered(input, reading).filter(|_| knows_answers && explained.is_none());
     // Of two causes of the kind `unanswered`, keep the one that names a replica.
     let unexplained = unexplained.filter(|it| it.kind != CauseKind::Unanswered || unanswered.is_none());

@@ -74,7 +74,8 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
         let majority = input.config.replicas / 2 + 1;
         cause.add_fact(&format!("; in the end, no {majority} living replicas could reach each other"));
     }
-    let why = reading.filter(|_| !has_malformed(input)).and_then(|it| Some(it.guess(explain(input, it, &waiting)?)));
+    let why =
+        reading.filter(|_| !input.evidence.has_malformed).and_then(|it| Some(it.guess(explain(input, it, &waiting)?)));
     let is_explained = is_split || why.is_some();
     Some(Standstill { cause: cause.with_guess(why).with_evidence(evidence.into_iter(), 0), is_explained })
 }
@@ -115,17 +116,12 @@ fn fatal_kill(input: &RuleInput<'_>, first: Duration) -> Option<Moment> {
     kills.filter(|(time, _)| input.observed.last_put <= Some(*time) && *time <= first + BEFORE_KILL).min()
 }
 
-/// Whether a message was rejected for its form. It may have been an answer, so no replica is known to be silent.
-pub(super) fn has_malformed(input: &RuleInput<'_>) -> bool {
-    input.evidence.incorrect.iter().any(|text| text.starts_with("malformed") || text.starts_with("unreadable"))
-}
-
 fn never_acknowledged(input: &RuleInput<'_>, since: Duration) -> Option<String> {
     let all = &input.observed.replicas;
     let asked = all.iter().map(|it| it.requests).sum();
     let (requests, since) = (plural(asked, "request"), seconds(since));
     (asked > 0 && input.failed()).then(|| match all.iter().map(|it| it.answers).sum() {
-        0 if has_malformed(input) => format!(
+        0 if input.evidence.has_malformed => format!(
             "no request got a valid answer: from {since} on, the replicas got {requests}, and sent {}",
             plural(input.counters.incorrect, "malformed message"),
         ),

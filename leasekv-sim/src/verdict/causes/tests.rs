@@ -660,7 +660,7 @@ fn of_a_crash_and_an_incorrect_answer_the_earlier_one_comes_first() {
     let first = |incorrect: u64| {
         let found = diagnose(|scene| {
             scene.observed.replicas[2].death = Some(death(s(7), &[]));
-            scene.evidence.incorrect = vec!["malformed message".to_owned()];
+            (scene.evidence.incorrect, scene.evidence.has_malformed) = (vec!["malformed message".to_owned()], true);
             (scene.counters.incorrect, scene.first_incorrect) = (1, Some(s(incorrect)));
         });
         kinds(&found)
