@@ -19,6 +19,16 @@ pub fn excerpt(text: &str, max_characters: usize) -> String {
     }
 }
 
+/// Returns `text`, or if it has more than `max_bytes`, that much of its beginning and its end with `...` between them.
+/// The end is kept because a message that quotes a long text usually goes on to say what is wrong with it.
+pub(crate) fn abridged(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text.to_owned();
+    }
+    let (head, tail) = (text.floor_char_boundary(max_bytes / 2), text.ceil_char_boundary(text.len() - max_bytes / 2));
+    format!("{}...{}", &text[..head], &text[tail..])
+}
+
 /// Returns the text of a whole file, without its byte order mark.
 ///
 /// # Errors
@@ -108,6 +118,13 @@ mod tests {
     fn an_excerpt_is_marked_exactly_if_something_is_left_out() {
         assert_eq!(excerpt("ä\u{1b}c", 3), "ä\u{FFFD}c");
         assert_eq!(excerpt("ä\u{1b}cd", 3), "ä\u{FFFD}c…");
+    }
+
+    #[test]
+    fn a_long_text_loses_its_middle_and_no_part_of_a_character() {
+        assert_eq!(abridged("abcdef", 6), "abcdef");
+        assert_eq!(abridged("abcdefg", 6), "abc...efg");
+        assert_eq!(abridged("äöüäöü", 6), "ä...ü");
     }
 
     #[test]

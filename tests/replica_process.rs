@@ -151,6 +151,33 @@ fn the_log_is_ascii_and_begins_with_a_warning_about_an_unknown_module() {
 }
 
 #[test]
+fn warnings_about_long_datagrams_are_short() {
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let port = socket.local_addr().expect("it is bound").port().to_string();
+    let mut command = replica();
+    command.args([&port, "0000", "0001", "0002"]).env("RUST_LOG", "leasekv=warn,leasekv::replica=debug");
+    let mut replica = command.stderr(Stdio::piped()).spawn().expect("the replica is built");
+    let (_, address) = socket.recv_from(&mut [0; 1_000]).expect("a hello");
+    let long_id = json!({"src": "é".repeat(4_000), "dst": "0000", "type": "get", "MID": "m", "key": "k"});
+    let long_route = json!({
+        "src": "0777", "dst": "0000", "type": "append", "term": 1, "life": 1,
+        "previous": [0, 0], "entries": [], "commit": 0, "sent_ns": 0, "route": vec!["0001"; 1_000],
+    });
+    let put = json!({"src": CLIENT, "dst": "0000", "type": "put", "MID": "m", "key": "k", "value": "v", "start": 1.5});
+    for message in [long_id, long_route, put] {
+        socket.send_to(message.to_string().as_bytes(), address).expect("it is sent");
+    }
+    let lines = BufReader::new(replica.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    let lines: Vec<String> = lines.take_while(|line| !line.contains("-> client")).take(20).collect();
+    replica.kill().and_then(|()| replica.wait()).expect("a child");
+    let warnings: Vec<&String> = lines.iter().filter(|line| line.starts_with("[WARN ]")).collect();
+    assert_eq!(warnings.len(), 2, "{lines:#?}");
+    for (warning, reason) in warnings.into_iter().zip(["expected four hexadecimal digits", "not a member"]) {
+        assert!(warning.len() <= 503 && warning.contains(reason), "{warning}");
+    }
+}
+
+#[test]
 fn nothing_from_outside_stops_a_replica_or_loses_anything() {
     let mut net = Net::start(3, "", None);
     net.put("k", "v1");

@@ -5,6 +5,8 @@ use std::fmt;
 use std::str::Utf8Error;
 
 use serde::Deserialize;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
 
 use super::wire::{ReadEntry, WireLogId, WireReceipt, read_index, read_log_id, read_receipt, read_term, read_time};
 use crate::consensus::message::{
@@ -14,6 +16,12 @@ use crate::consensus::{Body, Incarnation, Index, LogId, Message};
 use crate::id::Id;
 use crate::kv::{AnswerReport, Command, Operation, Request};
 use crate::replica::PeerMessage;
+use crate::text::abridged;
+
+/// The most bytes that an error shows of the parser's message, which may repeat a whole value.
+const SHOWN_ERROR_BYTES: usize = 200;
+/// The most bytes that an error shows of an unknown type.
+const SHOWN_TYPE_BYTES: usize = 40;
 
 /// The content of a datagram to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +44,9 @@ pub enum Incoming {
 pub enum DecodeError {
     /// The datagram is not UTF-8.
     Text(Utf8Error),
-    /// The datagram is not a JSON object with the expected fields. Holds the parser's error.
+    /// The datagram does not begin with `{`.
+    NotAnObject,
+    /// The datagram is not JSON, or a key of its type has the wrong kind of value. Holds the parser's error.
     Json(serde_json::Error),
     /// A required key is missing.
     Missing { message_type: &'static str, key: &'static str },
@@ -52,7 +62,8 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DecodeError::Text(error) => write!(f, "not a message: {error}"),
-            DecodeError::Json(error) => write!(f, "not a message: {error}"),
+            DecodeError::NotAnObject => f.write_str("not a message: expected a JSON object"),
+            DecodeError::Json(error) => write!(f, "not a message: {}", abridged(&error.to_string(), SHOWN_ERROR_BYTES)),
             DecodeError::Missing { message_type, key } => {
                 write!(f, "a message of type {message_type} needs {key:?}")
             }
@@ -61,7 +72,7 @@ impl fmt::Display for DecodeError {
                 let limit = super::MAX_MID_BYTES;
                 write!(f, "an MID of {length} bytes; at most {limit} are allowed")
             }
-            DecodeError::Type(found) => write!(f, "unknown type {:?}", shortened(found)),
+            DecodeError::Type(found) => write!(f, "unknown type {:?}", abridged(found, SHOWN_TYPE_BYTES)),
         }
     }
 }
@@ -74,11 +85,6 @@ impl std::error::Error for DecodeError {
             _ => None,
         }
     }
-}
-
-/// The first 40 characters of a received text, for a log message.
-fn shortened(text: &str) -> String {
-    text.chars().take(40).collect()
 }
 
 /// The JSON fields of all message types that a replica receives. Unknown fields are ignored.
@@ -117,7 +123,82 @@ struct Datagram<'a> {
     have: Option<u64>,
 }
 
-/// Decodes a datagram.
+/// Whether messages of this type use `key`.
+fn uses_key(message_type: &str, key: &str) -> bool {
+    let of_peer = |own: &[&str]| {
+        own.contains(&key) || ["leader", "term", "life", "applied", "settled", "forgotten"].contains(&key)
+    };
+    match message_type {
+        _ if ["src", "dst", "type"].contains(&key) => true,
+        "get" => ["MID", "key"].contains(&key),
+        "put" => ["MID", "key", "value"].contains(&key),
+        "append" => of_peer(&[
+            "previous", "entries", "commit", "response", "sent_ns", "deferred", "in_doubt", "route", "receipts",
+        ]),
+        "append_response" => of_peer(&["receipts", "commit", "sent_ns"]),
+        "snapshot" => of_peer(&["last", "start", "end", "whole", "in_doubt", "text", "sent_ns"]),
+        "snapshot_response" => of_peer(&["last", "have", "sent_ns"]),
+        "pre_vote" | "vote" => of_peer(&["last", "suspicion"]),
+        "pre_vote_response" | "vote_response" => of_peer(&["granted", "last"]),
+        "timeout_now" => of_peer(&[]),
+        _ => false,
+    }
+}
+
+/// Parses a JSON object in one pass. That also fails at a key that the message does not use, if another type of message
+/// has that key with another kind of value. So after a failure, the object is parsed for its type, and then for only the
+/// keys of that type.
+fn parse(text: &str) -> serde_json::Result<Datagram<'_>> {
+    #[derive(Deserialize)]
+    struct Typed {
+        r#type: String,
+    }
+    serde_json::from_str(text).or_else(|_| {
+        let Typed { r#type } = serde_json::from_str(text)?;
+        serde_json::Deserializer::from_str(text).deserialize_map(OfType(&r#type))
+    })
+}
+
+/// Reads a [`Datagram`] from the keys that this type of message uses.
+struct OfType<'a>(&'a str);
+
+impl<'de> Visitor<'de> for OfType<'_> {
+    type Value = Datagram<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Datagram<'de>, A::Error> {
+        Datagram::deserialize(MapAccessDeserializer::new(UsedKeys { message_type: self.0, object }))
+    }
+}
+
+/// A JSON object without the keys that `message_type` does not use.
+struct UsedKeys<'a, A> {
+    message_type: &'a str,
+    object: A,
+}
+
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for UsedKeys<'_, A> {
+    type Error = A::Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
+        while let Some(key) = self.object.next_key::<String>()? {
+            if uses_key(self.message_type, &key) {
+                return seed.deserialize(key.into_deserializer()).map(Some);
+            }
+            self.object.next_value::<IgnoredAny>()?;
+        }
+        Ok(None)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
+        self.object.next_value_seed(seed)
+    }
+}
+
+/// Decodes a datagram. Keys that its type does not use are ignored, whatever their values.
 ///
 /// # Errors
 ///
@@ -134,7 +215,11 @@ pub fn decode(bytes: &[u8]) -> Result<Incoming, DecodeError> {
 ///
 /// For the same reasons as [`decode`].
 pub(crate) fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
-    let datagram: Datagram<'_> = serde_json::from_str(text).map_err(DecodeError::Json)?;
+    // serde would also fill a struct from an array, by position.
+    if !text.trim_ascii_start().starts_with('{') {
+        return Err(DecodeError::NotAnObject);
+    }
+    let datagram = parse(text).map_err(DecodeError::Json)?;
     match &*datagram.r#type {
         "get" => datagram.request("get", |datagram| {
             let key = required(datagram.key.take(), "get", "key")?;

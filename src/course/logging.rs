@@ -3,11 +3,16 @@
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
 
-use log::{LevelFilter, Record};
+use log::{Level, LevelFilter, Record};
+
+use crate::text::abridged;
 
 const VARIABLE: &str = "RUST_LOG";
 /// The bench sets this variable if it has given the [warning](Filter::warning), so that not every replica repeats it.
 pub const WARNED_VARIABLE: &str = "LEASEKV_LOG_WARNED";
+
+/// The most bytes that are shown of a warning or an error. Some repeat a text or a list from a datagram.
+const SHOWN_WARNING_BYTES: usize = 500;
 
 /// The modules that log. The test `architecture` compares the replica's with the code.
 const TARGETS: &[&str] = &[
@@ -112,8 +117,14 @@ pub(super) fn start(filter: &Filter) {
 
 /// Formats a record as one line of printable ASCII, with escapes such as `\u{e9}` for all else. The course's simulator
 /// decodes a replica's output in pieces of 1,500 bytes, and crashes if one ends inside a character.
+///
+/// A long warning or error loses its middle.
 pub fn line(record: &Record<'_>) -> impl fmt::Display {
-    fmt::from_fn(move |to| write!(Ascii(to), "[{:<5}] {}", record.level(), record.args()))
+    let whole = fmt::from_fn(move |to| write!(Ascii(to), "[{:<5}] {}", record.level(), record.args()));
+    fmt::from_fn(move |to| match record.level() {
+        Level::Error | Level::Warn => to.write_str(&abridged(&whole.to_string(), SHOWN_WARNING_BYTES)),
+        Level::Info | Level::Debug | Level::Trace => write!(to, "{whole}"),
+    })
 }
 
 struct Ascii<W>(W);
@@ -131,6 +142,22 @@ impl<W: fmt::Write> fmt::Write for Ascii<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warnings_and_errors_are_cut_after_500_bytes() {
+        let shown = |level, text: &str| {
+            line(&Record::builder().level(level).args(format_args!("key {text} is wrong")).build()).to_string()
+        };
+        for level in [Level::Warn, Level::Error] {
+            let whole = shown(level, &"a".repeat(479));
+            assert_eq!((whole.len(), whole.contains("...")), (500, false));
+            for text in ["a".repeat(480), "😀".repeat(15_000)] {
+                let cut = shown(level, &text);
+                assert!(cut.len() == 503 && cut.contains("] key ") && cut.ends_with(" is wrong"), "{cut}");
+            }
+        }
+        assert!(shown(Level::Trace, &"a".repeat(60_000)).len() > 60_000);
+    }
 
     #[test]
     fn valid_filters_are_kept() {

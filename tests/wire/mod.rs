@@ -3,6 +3,7 @@
 
 mod messages;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use leasekv::id::Id;
 use leasekv::kv::{Answer, AnswerReport, Command, Operation, Outcome, Put, Request, TakeOver};
 use leasekv::replica::{Options, PeerMessage};
 use proptest::prelude::*;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use messages::{entry, id, message_like_json, peer_message};
 
@@ -313,6 +314,104 @@ fn a_key_without_a_value_is_refused() {
     let text = String::from_utf8(datagram).expect("JSON is text");
     let damaged = text.replace(r#""take_over":"#, r#""put":"take_over":"#);
     assert!(decode(damaged.as_bytes()).is_err(), "{damaged}");
+}
+
+const GET: &str = r#"{"src":"0015","dst":"0000","type":"get","MID":"m","key":"k"}"#;
+const PUT: &str = r#"{"src":"0015","dst":"0000","type":"put","MID":"m","key":"k","value":"v"}"#;
+
+/// For each type, a message with all keys that the type uses.
+fn message_of_each_type() -> Vec<Map<String, Value>> {
+    let between_replicas = [
+        json!({
+            "type": "append", "previous": [4, 2], "entries": [[5, "noop"]], "commit": 3, "response": true, "sent_ns": 9,
+            "deferred": true, "in_doubt": true, "route": ["0003"], "receipts": [["0004", 8, {"matched": 7}]],
+        }),
+        json!({"type": "append_response", "commit": 3, "sent_ns": 9, "receipts": [["0001", 7, {"matched": 4}]]}),
+        json!({
+            "type": "snapshot", "last": [4, 2], "start": 0, "end": 1, "whole": [[1, 1]], "sent_ns": 9,
+            "in_doubt": true, "text": "t",
+        }),
+        json!({"type": "snapshot_response", "last": [4, 2], "have": 1, "sent_ns": 9}),
+        json!({"type": "pre_vote", "last": [4, 2], "suspicion": true}),
+        json!({"type": "vote", "last": [4, 2], "suspicion": true}),
+        json!({"type": "pre_vote_response", "last": [4, 2], "granted": true}),
+        json!({"type": "vote_response", "last": [4, 2], "granted": true}),
+        json!({"type": "timeout_now"}),
+    ];
+    let common = json!({
+        "src": "0001", "dst": "0002", "leader": "0001", "term": 5, "life": 7, "applied": 3, "settled": 2, "forgotten": 4,
+    });
+    let keys = |value: &Value| value.as_object().expect("an object").clone();
+    let between_replicas = between_replicas.iter().map(|own| keys(&common).into_iter().chain(keys(own)).collect());
+    [GET, PUT].map(|text| serde_json::from_str(text).expect("JSON")).into_iter().chain(between_replicas).collect()
+}
+
+#[test]
+fn keys_that_a_type_does_not_use_are_ignored_whatever_their_values() {
+    let messages = message_of_each_type();
+    let all_keys: BTreeSet<&str> = messages.iter().flat_map(Map::keys).map(String::as_str).chain(["new"]).collect();
+    let deep = "[".repeat(1_000) + &"]".repeat(1_000);
+    let values = ["null", "true", "7", "-1", "1.5", "1e999", r#""text""#, r#""\ud800""#, "[1]", r#"{"type":7}"#, &deep];
+    for message in &messages {
+        let text = json!(message).to_string();
+        let expected = decode(text.as_bytes()).expect(&text);
+        let inner = &text[1..text.len() - 1];
+        for key in all_keys.iter().filter(|key| !message.contains_key(**key)) {
+            for value in values {
+                // The key is there twice: before `type`, and after it.
+                let text = format!(r#"{{"{key}":{value},{inner},"{key}":{value}}}"#);
+                assert_eq!(decode(text.as_bytes()).expect(&text), expected, "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_wrong_or_repeated_value_of_a_used_key_is_refused() {
+    for message in message_of_each_type() {
+        for (key, value) in &message {
+            let mut wrong = json!(message);
+            wrong[key] = json!(1.5);
+            let repeated = format!(r#"{{"{key}":{value},{}"#, &json!(message).to_string()[1..]);
+            for text in [wrong.to_string(), repeated] {
+                decode(text.as_bytes()).expect_err(&text);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_an_object_is_a_message() {
+    assert!(decode(format!(" \t\r\n{PUT}\n").as_bytes()).is_ok());
+    let mut texts = ["", "null", "7", r#""put""#].map(str::to_owned).to_vec();
+    texts.push(format!("[{PUT}]"));
+    // Arrays with the values of a put, in any length that a struct of the decoder could have.
+    for values in [r#""0015","0000","put""#, r#""0015","0000","FFFF","put","m","k","v""#] {
+        texts.extend((0..40).map(|nulls| format!(" [{values}{}]", ",null".repeat(nulls))));
+    }
+    for text in texts {
+        let error = decode(text.as_bytes()).expect_err(&text);
+        assert_eq!(error.to_string(), "not a message: expected a JSON object");
+    }
+}
+
+#[test]
+fn an_error_repeats_little_of_a_long_text() {
+    for long in ["a".repeat(60_000), "😀".repeat(15_000), "\u{1b}".repeat(10_000)] {
+        for message in message_of_each_type() {
+            // These keys take any text.
+            for key in message.keys().filter(|key| !["key", "value", "text"].contains(&key.as_str())) {
+                for value in [json!(long), json!([long]), json!([[1, long]]), json!([["0001", 1, {&long: 1}]])] {
+                    let mut wrong = json!(message);
+                    wrong[key] = value;
+                    let error = decode(wrong.to_string().as_bytes()).expect_err(key).to_string();
+                    assert!(error.len() < 300, "{key}: {error}");
+                }
+            }
+        }
+    }
+    let error = decode(PUT.replace("0015", &"a".repeat(60_000)).as_bytes()).expect_err("no ID").to_string();
+    assert!(error.contains("a...a") && error.contains("expected four hexadecimal digits"), "{error}");
 }
 
 /// The limits on puts and appends rely on the sizes of datagrams, so the order of keys, the keys that are left out, and
