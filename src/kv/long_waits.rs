@@ -15,6 +15,7 @@ use super::options::Timing;
 use super::replies::Replies;
 use crate::consensus::{Consensus, Index, Time};
 use crate::id::Id;
+use crate::routes::Routes;
 
 /// Shorter waits are common on a lossy network, and are not logged.
 const LONG_WAIT: Duration = Duration::from_secs(1);
@@ -42,7 +43,14 @@ impl LongWaits {
 
     /// Logs each new cause of a long wait. `has_queued` says whether requests wait outside of the log. Those wait
     /// either for an earlier put, or for the next commit.
-    pub(super) fn log(&mut self, consensus: &Consensus<Command>, replies: &Replies, has_queued: bool, timing: &Timing) {
+    pub(super) fn log(
+        &mut self,
+        consensus: &Consensus<Command>,
+        routes: &Routes,
+        replies: &Replies,
+        has_queued: bool,
+        timing: &Timing,
+    ) {
         let log = consensus.log();
         let next = log.commit_index().next();
         let next_commit = has_queued.then(|| (next, next, consensus.members().own_id()));
@@ -55,7 +63,7 @@ impl LongWaits {
                 continue;
             }
             if !before.contains(&cause) {
-                log_cause(consensus, cause, put, index, timing);
+                log_cause(consensus, routes, cause, put, index, timing);
             }
             self.logged.push(cause);
         }
@@ -76,7 +84,7 @@ fn cause(consensus: &Consensus<Command>, index: Index, answerer: Id) -> Option<C
 }
 
 /// The put at `put` is answered when the entry at `index` is applied: its own, or a later `TakeOver`.
-fn log_cause(consensus: &Consensus<Command>, cause: Cause, put: Index, index: Index, timing: &Timing) {
+fn log_cause(consensus: &Consensus<Command>, routes: &Routes, cause: Cause, put: Index, index: Index, timing: &Timing) {
     match cause {
         Cause::Majority => {
             info!("waiting for a majority to store index {index}, or for a new leader; there is no time limit");
@@ -86,9 +94,10 @@ fn log_cause(consensus: &Consensus<Command>, cause: Cause, put: Index, index: In
             let Some(contact) = consensus.replicator().and_then(|it| it.find(id)).map(|it| &it.contact) else {
                 return;
             };
-            // A follower that missed the election is first asked for a response by its next heartbeat.
+            // A follower that owes no response yet is asked for one by its next heartbeat.
             let next_heartbeat = contact.sent_at + consensus.options().timing.heartbeat_interval;
-            let end = contact.awaiting_since.unwrap_or(next_heartbeat) + timing.effective_answerer_return();
+            let since = routes.silence(consensus, id).and_then(|it| it.since);
+            let end = since.unwrap_or(next_heartbeat) + timing.effective_answerer_return();
             info!(
                 "waiting for follower {id} to confirm that it has answered the put at index {put} \
                  (followers answer for the leader, to save messages); if it stays silent, answering in its place within {:.1} s",

@@ -170,7 +170,7 @@ impl Service {
             let awaited = self.replies.awaited_answerer(consensus, routes);
             routes.set_awaited(consensus, awaited, self.waiting.reads.len());
             routes.set_owing(self.replies.owing(consensus));
-            self.long_waits.log(consensus, &self.replies, self.waiting.len() > 0, &self.options.timing);
+            self.long_waits.log(consensus, routes, &self.replies, self.waiting.len() > 0, &self.options.timing);
         }
         self.assert_invariants(consensus);
     }

@@ -56,6 +56,8 @@ impl Routes {
         let doubt = timing.quorum_doubt.max(timing.max_response_timeout());
         for it in silent {
             scale.age(it.polled_at, consensus.response_timeout()).hash(hasher);
+            // The time `since` is hashed with the Raft state.
+            (it.early_polls, it.counts_from.since(it.since)).hash(hasher);
             (it.id, it.was_lossy, it.polls, it.surely_dead_at.map(|at| scale.until(at))).hash(hasher);
         }
         (term, scale.age(*progress_at, doubt), dispatched).hash(hasher);

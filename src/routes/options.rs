@@ -16,6 +16,9 @@ pub(super) const MAX_STALL_ON_LONG_ROUTES: Duration = Duration::from_millis(200)
 pub(super) const MAX_IDLE: Duration = Duration::from_millis(2_500);
 /// The longest time between polls. On a slow network they overlap, because giving up may take a dozen or more.
 pub(super) const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a new leader polls an answerer that missed the election, before it leaves that to the heartbeats. These
+/// polls are wasted if the answerer is cut off, and the course's tests with partitions have few messages to spare.
+pub(super) const MAX_EARLY_POLLS: u32 = 2;
 
 /// The settings for how the leader gets new entries to its followers.
 #[derive(Clone, Debug, PartialEq)]

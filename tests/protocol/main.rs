@@ -124,6 +124,7 @@ scripts! { kv, crate::kv_script::KvScript:
     disk_snapshots,
     double_crash,
     doubt_lasts,
+    early_polls,
     held_bytes,
     late_snapshot,
     lease_reads,
