@@ -37,6 +37,7 @@ fn result(run: &Sample) -> Value {
         "incomplete": run.incomplete,
         "metrics": by_metric(run.values.map(Value::from)),
         "tiers": by_metric(run.tiers.map(|tier| tier.number().into())),
+        "skipped": run.skipped_fault,
         "why": has_failed.then(|| run.why().chars().take(MAX_FAILURE_CHARACTERS).collect::<String>()),
     })
 }

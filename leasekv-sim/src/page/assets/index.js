@@ -21,7 +21,8 @@
       el("tr", {}, el("th", { scope: "row" }, page ? el("a", { href: encodeURIComponent(page) }, L.legible(name)) : L.legible(name)),
         el("td", { class: `verdict ${style}` }, verdict),
         result ? [keys.map((key) => metric(result, key)), el("td", {}, result.seed)] : el("td", { colspan: keys.length + 1 })),
-      result?.why ? el("tr", {}, el("td"), el("td", { class: "why", colspan: keys.length + 2 }, el("b", {}, "Why: "), L.quoted(result.why))) : null);
+      [["Why: ", result?.why], ["Hint: ", result?.skipped]].filter(([, text]) => text).map(([label, text]) =>
+        el("tr", {}, el("td"), el("td", { class: "why", colspan: keys.length + 2 }, el("b", {}, label), L.quoted(text)))));
   };
 
   document.body.append(
