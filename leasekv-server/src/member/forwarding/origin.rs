@@ -796,7 +796,7 @@ impl Origin {
                     let Submitted { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
-                clients.costs.note(&write.request, Some(write.took.unwrap_or_default()).filter(|_| bytes != DROPPED));
+                clients.costs.note(&write.request, (bytes != DROPPED).then_some(write.took.unwrap_or_default()));
                 if bytes == DROPPED {
                     self.dropped.insert(write.request.connection, write.serial..self.next_serial);
                     clients.close(write.request.connection);
