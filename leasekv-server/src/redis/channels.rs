@@ -92,7 +92,7 @@ pub struct Channels {
     pub announcements: usize,
     /// The topics whose number of subscribers has changed since the other members were told. `None` if they need not know.
     pub changed: Option<BTreeSet<Topic>>,
-    /// The numbers of subscribers at the other members, by member. None is 0. Each is paired with [`needed_pairs`].
+    /// The numbers of subscribers at the other members, by member. None is 0. Each is paired with `needed_pairs`.
     pub elsewhere: BTreeMap<u16, BTreeMap<Topic, (usize, u128)>>,
     /// The [`needed_pairs`] of the patterns in `by_pattern`.
     own_pairs: BTreeMap<Arc<[u8]>, u128>,
