@@ -12,11 +12,24 @@
 
 use crc32c::crc32c;
 
-use super::frames::FrameError;
 use crate::buffer;
 
 /// The size of a checksum.
 pub(super) const BYTES: usize = 4;
+
+/// Why a frame was rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FrameError {
+    /// The frame was corrupted in transit.
+    Damaged,
+    Invalid(String),
+}
+
+impl From<FrameError> for String {
+    fn from(error: FrameError) -> String {
+        if let FrameError::Invalid(text) = error { text } else { "a frame has a wrong checksum".to_owned() }
+    }
+}
 
 pub(super) fn of(bytes: &[u8]) -> [u8; BYTES] {
     crc32c(bytes).to_le_bytes()

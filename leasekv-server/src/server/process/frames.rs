@@ -18,6 +18,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::checksums;
+pub(crate) use super::checksums::FrameError;
 use crate::encoding::{self, DecodeError};
 use crate::member::peers::former::removal_response;
 use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate, TimeReport};
@@ -331,19 +332,6 @@ fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), FrameE
 
 fn undecodable(bytes: &[u8], error: &DecodeError) -> FrameError {
     FrameError::Invalid(format!("{} bytes that cannot be decoded: {error}", bytes.len()))
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum FrameError {
-    /// The frame was corrupted in transit.
-    Damaged,
-    Invalid(String),
-}
-
-impl From<FrameError> for String {
-    fn from(error: FrameError) -> String {
-        if let FrameError::Invalid(text) = error { text } else { "a frame has a wrong checksum".to_owned() }
-    }
 }
 
 #[cfg(test)]
