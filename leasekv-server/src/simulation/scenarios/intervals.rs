@@ -32,7 +32,7 @@ fn shared(world: &World) -> Option<&Shared> {
 }
 
 /// Sends a request on a connection that reads only when the test does, and has small buffers.
-fn send_unread(world: &mut World, request: &str) -> TcpStream {
+pub(super) fn send_unread(world: &mut World, request: &str) -> TcpStream {
     with_network(|network| network.buffer_bytes = 4 << 10);
     let mut stream = TcpStream::connect(address(0, LISTEN_PORT)).expect("it fails only later");
     world.run_for(ms(5));

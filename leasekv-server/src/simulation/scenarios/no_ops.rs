@@ -1,10 +1,12 @@
 //! Writes that change nothing, at the standalone ports.
 
+use std::io::Read;
 use std::time::Duration;
 
+use super::intervals::send_unread;
 use super::reads::{NO_DISK, SLOW_SYNC, clients, entries, set_round_trip, time_of};
 use crate::simulation::SECOND;
-use crate::simulation::clients::connection::{ConnectionId, words};
+use crate::simulation::clients::connection::{ConnectionId, Owner, Port, words};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::world::{Plan, World};
 
@@ -127,4 +129,46 @@ fn a_wrong_guess_runs_once_and_before_the_later_requests_of_its_connection() {
             assert_eq!(ask(world, observer, "LRANGE jobs 0 -1").0, "*1 $1 b");
         });
     }
+}
+
+/// All that a single server shows of the requests of a restricted user: the replies, the lines of `MONITOR`, the
+/// statistics without their times, and the denials.
+fn observe(port: Port, lines: &[String]) -> Vec<String> {
+    let mut world = quiet_world(1, Plan { members: 1, guesses_always: true, ..Plan::default() });
+    let (operator, client) = (world.connect(0), world.cluster.connect(Owner::Test, 0, port));
+    time_of(&mut world, operator, &["SET foreign secret"], 1);
+    time_of(&mut world, client, &["AUTH of-0 secret"], 1);
+    let (mut monitor, mut seen) = (send_unread(&mut world, "MONITOR"), Vec::new());
+    for line in lines {
+        seen.push(format!("{line}: {}", ask(&mut world, client, line).0));
+        world.run_for(NO_DISK);
+        let mut shown = String::new();
+        monitor.read_to_string(&mut shown).expect_err("it stays open");
+        seen.extend(shown.lines().filter_map(|line| Some(line.split_once("] ")?.1.to_owned())));
+    }
+    let info = ask(&mut world, operator, "INFO commandstats errorstats stats").0;
+    let is_count =
+        |field: &&str| ["cmdstat_", "errorstat_", "keyspace_", "acl_"].iter().any(|it| field.starts_with(it));
+    let counts = info.split(' ').filter(is_count).flat_map(|field| field.split(','));
+    seen.extend(counts.filter(|part| !part.starts_with("usec")).map(str::to_owned));
+    seen
+}
+
+/// The cluster port logs every write, so it shows what a guess must look like, whether that is right or wrong.
+#[test]
+fn a_guess_has_the_rights_and_leaves_the_traces_of_a_logged_request() {
+    let commands = ["SETNX own:lock a", "LPOP own:jobs", "GET own:lock", "LPOP own:lock", "GET foreign", "DEL other"];
+    let mut lines = Vec::new();
+    for command in commands {
+        let call = format!("('{}')", command.replace(' ', "','"));
+        let script = |name| format!("EVAL redis.call('GET','own:lock')return(redis.{name}{call}) 0");
+        // A script's first run is always logged. With the lock free, the last one is a wrong guess of `SETNX`.
+        for line in [command.to_owned(), script("call"), script("pcall")] {
+            lines.extend([&line, &line, "DEL own:lock", &line].map(str::to_owned));
+        }
+    }
+    let [logged, guessed] = [Port::Listen, Port::Standalone].map(|port| observe(port, &lines));
+    assert!(logged.iter().any(|it| it == r#""GET" "own:lock""#) && logged.iter().any(|it| it.starts_with("cmdstat_")));
+    logged.iter().zip(&guessed).for_each(|(logged, guessed)| assert_eq!(guessed, logged));
+    assert_eq!(guessed.len(), logged.len());
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::reads::time_of;
 use crate::member::forwarding::Availability;
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, words};
@@ -262,4 +263,38 @@ fn a_follower_redirects_all_of_a_pipeline_that_lasts_for_seconds() {
     let replies = world.replies(client);
     assert!(replies[0].starts_with("-MOVED 15495 "), "{}", replies[0]);
     assert_eq!(replies.iter().find(|it| **it != replies[0]), None);
+}
+
+/// A request of one consumer group examines only that group's blocked clients. That must not outlast the request.
+#[test]
+fn a_push_wakes_all_its_clients_whatever_another_consumer_group_has_just_done() {
+    let mut world = quiet_world(1, Plan::default());
+    let producer = world.connect_standalone(0);
+    let lines = ["XGROUP CREATE events own $ MKSTREAM", "XGROUP CREATE events other $", "XADD events 1-1 job 1"];
+    time_of(&mut world, producer, &lines, 3);
+    time_of(&mut world, producer, &["XGROUP SETID events own $"], 1);
+    for line in [
+        "XREADGROUP GROUP other worker STREAMS events >",
+        "XGROUP CREATE events other $",
+        "XGROUP SETID events none 0",
+        "XGROUP CREATECONSUMER events other new",
+        "XGROUP DELCONSUMER events none new",
+        "XACK events other invalid",
+        "XACK events other 1-1",
+        "XAUTOCLAIM events other new 0 0",
+        "XGROUP DESTROY events other",
+    ] {
+        for (member, take) in (0..3).flat_map(|member| {
+            ["XREADGROUP GROUP own worker BLOCK 0 STREAMS events >", "XREAD BLOCK 0 STREAMS events $"]
+                .map(|take| (member, take))
+        }) {
+            let waiter = world.connect_standalone(member);
+            world.send(waiter, take);
+            world.run_for(SECOND / 20);
+            time_of(&mut world, producer, &[line, "XADD events * job 2"], 2);
+            world.run_for(SECOND / 20);
+            assert!(world.replies(waiter).concat().contains("job"), "{take} at {member}, after {line}");
+            time_of(&mut world, producer, &["XGROUP SETID events own $"], 1);
+        }
+    }
 }
