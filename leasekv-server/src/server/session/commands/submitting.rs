@@ -179,9 +179,10 @@ fn enqueue_and_submit(
     if client.is_standalone && class == Class::ExpensiveRead && shared.member().has_waiting(request.connection) {
         client.note_expensive_read();
     }
-    // Counting costs as much as matching the patterns, and only a pipeline must be slowed down.
-    if let (Op::Publish | Op::Spublish, [.., channel, _], 2..) = (spec.op, args, client.waiting()) {
-        client
-            .note_deliveries(shared.keyspace().channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel));
+    // Counting costs as much as matching the patterns, and only a pipeline must be slowed down. So its second request
+    // also counts for the first.
+    if let (Op::Publish | Op::Spublish, [.., channel, _], waiting @ 2..) = (spec.op, args, client.waiting()) {
+        let receivers = shared.keyspace().channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel);
+        client.note_deliveries(if waiting == 2 { 2 * receivers } else { receivers });
     }
 }
