@@ -25,8 +25,8 @@ use crate::redis::{Class, Keyspace, Spec};
 pub(crate) const WINDOW_US: Budget = Budget { usual: 100_000, least: 1_000 };
 /// The estimate for a new kind. It lets 32 requests into the window.
 const UNKNOWN: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 32);
-/// A flush is quick, but needs an entry and a commit of its own.
-const FLUSH: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 2);
+/// A flush is quick, but needs an entry of its own. One for each of the 16 databases fits into the window.
+const FLUSH: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 16);
 /// A measurement has one part in so many of the mean, so that a preempted trial hardly narrows the window.
 const DAMPING: u32 = 16;
 /// Beyond so many means, all are forgotten.
@@ -42,6 +42,10 @@ impl Costs {
     pub(crate) fn estimate(&self, request: &mut Submitted, args: &[&[u8]], keyspace: &Keyspace) -> Duration {
         if request.class == Class::Flush {
             return FLUSH;
+        }
+        // Compiling takes no longer than the text's size shows.
+        if request.spec.op == Op::Script {
+            return Duration::ZERO;
         }
         let kind = *request.cost_kind.insert(kind(request.spec, args, keyspace));
         *self.means.get(&kind).or_else(|| self.means.get(&new_kinds(request))).unwrap_or(&UNKNOWN)
@@ -74,6 +78,8 @@ fn kind(spec: &Spec, prefixed: &[&[u8]], keyspace: &Keyspace) -> u64 {
         Op::Exec => commands(args)
             .filter(|(spec, args)| spec.class(args).needs_trial())
             .fold(0, |sum, (spec, args)| kind(spec, &args, keyspace).wrapping_add(sum)),
+        // With a count, it can stop at the first elements.
+        _ if inner.name == "lrem" => args.get(2).is_some_and(|count| *count == b"0").into(),
         _ => FxBuildHasher.hash_one(args.get(1).filter(|_| inner.is_script(args))),
     };
     let sizes = [args.iter().map(|arg| arg.len() + 1).sum(), keyspace.largest_key_bytes(spec, prefixed)];
