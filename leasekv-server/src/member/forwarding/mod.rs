@@ -406,9 +406,13 @@ impl Forwarding {
         if let Some(connection) = self.time_used_up_by.take() {
             self.origin.postpone_expensive_reads(connection);
         } else if !keyspace.has_freed_keys() {
+            let mut was_guess = false;
             while let Some(connection) = self.origin.next_expensive_reader().filter(|_| reads.has_time()) {
-                reads.timed(true, keyspace, || self.origin.run_expensive_read(keyspace, clients));
+                was_guess = reads.timed(true, keyspace, || self.origin.run_expensive_read(keyspace, clients));
                 self.time_used_up_by = (!reads.has_time()).then_some(connection);
+            }
+            if !was_guess {
+                self.origin.give_up_deferred_guesses();
             }
         }
         // Some requests have turned out to need an entry. Send those too.

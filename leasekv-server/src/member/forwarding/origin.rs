@@ -690,11 +690,19 @@ impl Origin {
         self.expensive.front().map(|read| read.request.connection)
     }
 
-    /// Runs the next expensive read, if there is one.
-    pub(super) fn run_expensive_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
-        if let Some(read) = self.expensive.pop_front() {
-            self.unsettled.remove(read.request.connection, true);
-            self.read(read, keyspace, clients);
+    /// Runs the next expensive read. Returns whether it is a guess.
+    pub(super) fn run_expensive_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) -> bool {
+        let read = self.expensive.pop_front().expect("there is a next reader");
+        let is_guess = read.role == Role::Write;
+        self.unsettled.remove(read.request.connection, true);
+        self.read(read, keyspace, clients);
+        is_guess
+    }
+
+    /// Lets the deferred guesses move to the log, where they do not wait for other connections' slow reads.
+    pub(super) fn give_up_deferred_guesses(&mut self) {
+        for guess in self.expensive.iter().filter(|it| it.role == Role::Write) {
+            self.unsettled.begin_move(guess.request.connection, guess.serial);
         }
     }
 
