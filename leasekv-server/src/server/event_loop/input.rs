@@ -5,8 +5,8 @@
 //! cannot starve the others. Socket events are edge-triggered, so a connection that may have more data stays in the
 //! `ready` list for the next turn. If the server cannot run more of a client's requests for now, for example because
 //! their replies would not fit into the buffers, the client moves to the `paused` list. The server then stops reading
-//! from that client until its requests can run again (backpressure). The exception is a client that is blocked in a
-//! command such as `BLPOP`: the server keeps reading, to notice if that client disconnects (see [`must_read_ahead`]).
+//! from that client until its requests can run again (backpressure). The exceptions are a client that is blocked in
+//! a command such as `BLPOP`, and one that waits for its turn: see [`must_read_ahead`].
 //!
 //! Reading also waits while [incomplete requests take too much memory](super::intake).
 //!
@@ -43,6 +43,8 @@ const READ_BYTES: Budget = Budget { usual: 256 << 10, least: 256 };
 /// The maximum number of reads from each peer's connection in [`Input::read_members`]. The limit keeps a peer that
 /// never stops sending from holding up the event loop.
 const CATCH_UP_READS: usize = 256;
+/// The most input that is read ahead from a client that waits for its turn. It is Linux's limit for a send buffer.
+const MAX_AHEAD_OF_TURN: usize = 4 << 20;
 /// The time that TLS handshakes may take in a turn that has little else to do.
 const MIN_HANDSHAKE_TIME: Duration = Duration::from_millis(1);
 
@@ -159,7 +161,7 @@ impl Input {
                 continue;
             };
             let must_wait = !connection.is_closing && serving::must_wait(connection, shared, now);
-            match must_wait && !must_read_ahead(connection, &shared.node) {
+            match must_wait && !must_read_ahead(connection, shared) {
                 true => self.paused.push(index),
                 false => self.ready.push(index),
             }
@@ -219,7 +221,7 @@ impl Input {
         }
         if std::mem::take(&mut connection.is_paused) {
             self.process_with_leftover(connection, &[], shared)?;
-            if connection.is_closing || connection.is_paused && !must_read_ahead(connection, &shared.node) {
+            if connection.is_closing || connection.is_paused && !must_read_ahead(connection, shared) {
                 return Ok(());
             }
         }
@@ -249,6 +251,11 @@ impl Input {
                 connection.is_drained = true;
                 return Ok(());
             }
+            // A reset while reading ahead. The buffered requests still run.
+            Err(_) if connection.is_paused && !is_blocked(connection, &shared.node) => {
+                (connection.is_half_closed, connection.is_drained) = (true, true);
+                return Ok(());
+            }
             Err(error) => {
                 if let (Remote::Unknown { .. }, Some(error)) = (&connection.remote, tls::error_in(&error)) {
                     shared.connections.closings.log(connection.from, &tls::describe_handshake(error));
@@ -257,8 +264,8 @@ impl Input {
             }
         };
         if connection.is_paused {
-            // This read only looks for the end of the connection (see `must_read_ahead`). Keep the bytes for later.
-            if intake::has_sent_too_far_ahead(connection, shared) {
+            // Keep the bytes that are read ahead for later.
+            if is_blocked(connection, &shared.node) && intake::has_sent_too_far_ahead(connection, shared) {
                 let reason = "the server has no memory left for the requests behind its blocked one";
                 shared.connections.closings.log(connection.from, reason);
                 return Err(reason.to_owned());
@@ -339,11 +346,23 @@ impl Input {
     }
 }
 
-/// Whether to keep reading from a paused connection. This is needed while its client is blocked in a command such as
-/// `BLPOP` or `WAIT`. The server must notice if that client disconnects. But the end of the stream becomes visible only
-/// after all earlier bytes have been read. The bytes that are read ahead count towards `--max-buffers`.
-fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
-    let is_blocked = || connection.is_blocking() && node.member.is_blocked(ConnectionId(connection.id));
-    let awaits_replicas = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);
-    !connection.is_drained && (is_blocked() || awaits_replicas())
+/// Whether to keep reading from a paused connection. The bytes that are read ahead count towards `--max-buffers`.
+///
+/// - The server must notice if a blocked client disconnects. But the end of the stream becomes visible only after all
+///   earlier bytes have been read.
+/// - A client that [waits for its turn](Client::has_full_window) may have sent a pipeline and closed. The first reply
+///   then causes a reset, at which its kernel drops the requests that are still unsent.
+fn must_read_ahead(connection: &Connection, shared: &Shared) -> bool {
+    let awaits_turn = || {
+        connection.client().is_some_and(Client::has_full_window)
+            && connection.input.len() < MAX_AHEAD_OF_TURN
+            && intake::unused_budget(shared) >= READ_BYTES.get()
+    };
+    !connection.is_drained && (is_blocked(connection, &shared.node) || awaits_turn())
+}
+
+/// Whether the client is blocked in a command such as `BLPOP` or `WAIT`.
+fn is_blocked(connection: &Connection, node: &Node) -> bool {
+    connection.is_blocking() && node.member.is_blocked(ConnectionId(connection.id))
+        || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0)
 }

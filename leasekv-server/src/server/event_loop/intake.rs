@@ -35,7 +35,7 @@ fn grant(begun: usize, left: usize) -> Option<usize> {
     (bytes > 0).then_some(bytes)
 }
 
-fn unused_budget(shared: &Shared) -> usize {
+pub(super) fn unused_budget(shared: &Shared) -> usize {
     shared.request_budget().saturating_sub(shared.connections.buffer_usage.requests)
 }
 

@@ -101,6 +101,35 @@ fn a_pipeline_of_slow_requests_lets_other_connections_take_turns_and_runs_to_its
 }
 
 #[test]
+fn a_pipeline_that_waits_for_its_turn_is_read_so_that_a_reset_cannot_drop_it() {
+    let (mut world, [_, origin, _]) = world(1);
+    let [hog, other] = [(); 2].map(|()| world.connect_standalone(origin));
+    let slow = request(&["EVAL", "for i = 1, 5000 do end", "0", &"x".repeat(2_000)]);
+    world.send_all(hog, &vec![slow; 500]);
+    world.run_for(SECOND);
+    wait(&mut world, other, "CLIENT LIST");
+    let list = world.replies(other).remove(0);
+    let buffered = list.split(' ').filter_map(|field| field.strip_prefix("qbuf=")?.parse::<usize>().ok()).max();
+    assert!(buffered > Some(400 * 2_000) && world.replies(hog).len() < 100, "{list}");
+}
+
+#[test]
+fn a_script_that_changes_nothing_does_not_wait_for_all_slow_reads_of_its_member() {
+    for place in 0..2 {
+        let (mut world, members) = world(1);
+        let client = world.connect_standalone(members[place]);
+        wait(&mut world, client, "EVAL return(1) 0");
+        for _ in 0..SCRIPTS {
+            let reader = world.connect_standalone(members[place]);
+            world.send_all(reader, &[request(&["EVAL_RO", "while true do end", "0"])]);
+        }
+        world.run_for(TIME_LIMIT / 2);
+        let took = wait(&mut world, client, "EVAL return(1) 0");
+        assert!(took < 6 * ONE_SCRIPT, "{place}: {took:?}");
+    }
+}
+
+#[test]
 fn the_scripts_of_a_member_that_has_ended_are_dropped() {
     for restarts in [false, true] {
         let (mut world, [_, origin, other]) = world(1);

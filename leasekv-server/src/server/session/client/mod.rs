@@ -483,7 +483,7 @@ impl Client {
         self.backlog.expected_work += work;
     }
 
-    pub(super) fn has_full_window(&self) -> bool {
+    pub(crate) fn has_full_window(&self) -> bool {
         self.backlog.expected_work >= Duration::from_micros(WINDOW_US.get() as u64)
     }
 
