@@ -7,6 +7,8 @@
 //! | `replicas` | writes, beside a Valkey with two replicas |
 //! | `uses` | locks, a rate limiter, transactions and BullMQ, beside those three Valkeys |
 //! | `uses-alone` | the same with one server each, in pipelines |
+//! | `ports` | `GET`, `SET` and a script at each port, with and without pipelines, beside `BENCH_RELEASE` |
+//! | `no-ops` | writes that change nothing, beside reads; contended locks and other writes, beside `BENCH_RELEASE` |
 //! | `groups` | each group of commands at a follower, in scripts, and with TLS and a user, beside Valkey |
 //! | `standalone` | pipelines and job queues at the standalone port, beside one Valkey |
 //! | `reads` | quorum reads at each port, beside reads by the lease and one Valkey |
@@ -29,7 +31,7 @@
 //! `valkey-server` in `PATH`, and for `groups`, `standalone`, `reads` and `tradeoffs` also `redis-benchmark`.
 //!
 //! Other processes may disturb a measurement. So the systems take turns in several rounds, and the results are medians.
-//! All systems get the same load, on connections to their leader.
+//! All systems get the same load, on connections to their leader unless a row names a follower.
 
 #[path = "../../tests/server/support/addresses.rs"]
 mod addresses;
@@ -42,6 +44,7 @@ mod distance;
 mod events;
 mod groups;
 mod load;
+mod no_ops;
 mod outage;
 mod pauses;
 #[allow(dead_code, reason = "the unit tests of the keyspace's size use the rest")]
@@ -65,11 +68,13 @@ use replicas::Part;
 use systems::Kind;
 
 /// The parts that also run without Valkey. Those that compare with it then use Redis.
-const PARTS: [(&str, Part); 8] = [
+const PARTS: [(&str, Part); 10] = [
     ("outage", |_| outage::measure()),
     ("startup", |_| startup::measure()),
     ("standalone", standalone::pipelines),
     ("reads", reads::measure),
+    ("ports", uses::at_each_port),
+    ("no-ops", no_ops::measure),
     ("tradeoffs", standalone::tradeoffs),
     ("shapes", |_| shapes::measure()),
     ("aging", |_| aging::measure()),

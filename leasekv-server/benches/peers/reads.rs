@@ -5,7 +5,7 @@ use std::time::Duration;
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
 
-use crate::standalone::{Address, KEY, KEYS, Load, at_follower, at_leader};
+use crate::standalone::{KEY, KEYS, Load, PORTS};
 use crate::systems::{Kind, System, synced_peer};
 use crate::table::{median, rounded};
 
@@ -26,12 +26,7 @@ pub(crate) fn measure(duration: Duration) -> Table {
     let mut table = Table::new();
     let header = ["", "quorum"].iter().chain(&others).map(|name| (*name).to_owned());
     table.load_style(ASCII_MARKDOWN).set_header(header.chain(others.iter().map(|name| format!("over {name}"))));
-    let ports: [(&str, Address); 3] = [
-        ("the leader's --listen", System::leader_address),
-        ("the leader's standalone port", at_leader),
-        ("a follower's standalone port", at_follower),
-    ];
-    for (port, address) in ports {
+    for (port, address) in PORTS {
         for (what, connections, pipeline) in
             [("1 connection", 1, 1), ("64", 64, 1), ("64 with pipelines of 16", 64, 16)]
         {

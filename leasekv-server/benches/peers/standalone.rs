@@ -79,6 +79,13 @@ pub(crate) fn at_follower(system: &System) -> SocketAddr {
     all[(system.leader() + 1) % all.len()]
 }
 
+/// The cluster port of the leader, and then the standalone ports.
+pub(crate) const PORTS: [(&str, Address); 3] = [
+    ("the leader's --listen", System::leader_address),
+    ("the leader's standalone port", at_leader),
+    ("a follower's standalone port", at_follower),
+];
+
 /// A figure of each system in each round.
 pub(crate) struct Figures(pub(crate) Vec<Vec<f64>>);
 
@@ -172,12 +179,10 @@ fn run_jobs(address: SocketAddr, jobs: u32) -> [f64; 2] {
 }
 
 /// BullMQ's jobs per second, and the processor time for one in microseconds.
-pub(crate) fn job_rates(systems: &mut [System], rounds: usize, duration: Duration) -> [Figures; 2] {
-    take_turns(systems, rounds, |_, system| {
-        let (before, count) = (system.processor_time(), (JOBS_PER_SECOND * duration.as_secs_f64()).ceil());
-        let [jobs, seconds] = run_jobs(at_leader(system), count as u32);
-        [jobs / seconds, (system.processor_time() - before).as_secs_f64() * 1e6 / jobs]
-    })
+pub(crate) fn job_rate(system: &System, duration: Duration) -> [f64; 2] {
+    let (before, count) = (system.processor_time(), (JOBS_PER_SECOND * duration.as_secs_f64()).ceil());
+    let [jobs, seconds] = run_jobs(at_leader(system), count as u32);
+    [jobs / seconds, (system.processor_time() - before).as_secs_f64() * 1e6 / jobs]
 }
 
 /// The part `standalone`: pipelines and job queues.
@@ -197,7 +202,7 @@ pub(crate) fn pipelines(duration: Duration) -> Table {
         results.add(what, &rates, wanted[0]);
         results.add("  processor time of all servers for one, µs", &times, wanted[1]);
     }
-    let [rates, times] = job_rates(systems, ROUNDS, duration);
+    let [rates, times] = take_turns(systems, ROUNDS, |_, system| job_rate(system, duration));
     results.add("BullMQ jobs/s, 64 at a time", &rates, "at least 0.6");
     results.add("  processor time of all servers for one, µs", &times, "");
     results.table

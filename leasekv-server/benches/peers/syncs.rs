@@ -2,7 +2,6 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -21,9 +20,12 @@ const ARRIVALS_PER_SYNC: u32 = 10;
 const CONNECTIONS: usize = 100;
 const ROUNDS: usize = 3;
 
-/// Starts a system whose syncs take `sync` longer.
-fn start(kind: Kind, program: &str, library: &Path, sync: Duration) -> System {
-    let script = library.with_extension("sh");
+/// Starts a system whose syncs take `sync` longer. Its servers cannot be restarted.
+pub(crate) fn start(kind: Kind, program: &str, sync: Duration) -> System {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let [library, script] = ["slow.so", "slow.sh"].map(|name| directory.path().join(name));
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", SLOW_SYNCS, "-ldl", "-o"]).arg(&library).status();
+    assert!(compiled.expect("a C compiler").success());
     let variables = format!("LD_PRELOAD='{}' SYNC_MS={}", library.display(), sync.as_millis());
     fs::write(&script, format!("#!/bin/sh\n{variables} exec '{program}' \"$@\"\n")).expect("a file");
     fs::set_permissions(&script, Permissions::from_mode(0o755)).expect("a file");
@@ -75,16 +77,12 @@ fn wake_up(system: &System, sync: Duration) -> [f64; 1] {
 }
 
 pub(crate) fn latencies(duration: Duration) -> Table {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let library = directory.path().join("slow.so");
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", SLOW_SYNCS, "-ldl", "-o"]).arg(&library).status();
-    assert!(compiled.expect("a C compiler").success());
     let mut results = Comparison::new(Some(Kind::ValkeySynced));
     for sync in [10, 2].map(Duration::from_millis) {
         for (what, kind) in [("one server", Kind::LeasekvAlone), ("three members", Kind::Leasekv)] {
             let own = results.programs().map(|program| (kind, program));
             let programs = own.chain([(Kind::ValkeySynced, Kind::ValkeySynced.program())]);
-            let mut systems: Vec<_> = programs.map(|(kind, program)| start(kind, program, &library, sync)).collect();
+            let mut systems: Vec<_> = programs.map(|(kind, program)| start(kind, program, sync)).collect();
             let [means, tails] = take_turns(&mut systems, ROUNDS, |_, system| measure(system, sync, duration));
             results.add(&format!("{what}: mean latency of SET, in syncs of {sync:?}"), &means, "");
             results.add("  p99", &tails, "");

@@ -16,6 +16,7 @@ use crate::certificates::Authority;
 use crate::codec::{Answer, BlockingClient, Codec, key};
 use crate::load::{self, Load, Measurement, Until};
 use crate::resp::{Resp, Wait, Waiting};
+use crate::standalone::Address;
 
 /// The timeout for an election, a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -295,10 +296,14 @@ impl System {
 
     /// The term of leasekv's leader, which grows with each election. It is 0 for Redis and Valkey.
     pub(crate) fn term(&self) -> u64 {
-        let info = ask(self.addresses[self.leader()], "INFO replication\r\nQUIT\r\n");
-        let info = info.expect("the leader answers");
-        let term = info.lines().find_map(|line| line.strip_prefix("term:"));
-        term.map_or(0, |term| term.parse().expect("a number"))
+        self.info("term")
+    }
+
+    /// A number in the leader's `INFO`, or 0 if it has no such field.
+    pub(crate) fn info(&self, field: &str) -> u64 {
+        let info = ask(self.leader_address(), "INFO\r\nQUIT\r\n").expect("the leader answers");
+        let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        value.map_or(0, |value| value.parse().expect("a number"))
     }
 
     /// Waits until a leasekv-server has caught up with its cluster.
@@ -342,13 +347,18 @@ impl System {
     /// starts over.
     pub(crate) fn load(&mut self, load: &Load) -> Measurement {
         let kind = self.kind;
-        self.load_with(load, || kind.codec())
+        self.load_with(load, System::leader_address, || kind.codec())
     }
 
-    /// Benchmarks the leader like [`System::load`], but with custom requests, encoded by the codecs from `new_codec`.
-    pub(crate) fn load_with(&mut self, load: &Load, new_codec: impl Fn() -> Box<dyn Codec>) -> Measurement {
+    /// Like [`System::load`], but at any port, and with custom requests, encoded by the codecs from `new_codec`.
+    pub(crate) fn load_with(
+        &mut self,
+        load: &Load,
+        address: Address,
+        new_codec: impl Fn() -> Box<dyn Codec>,
+    ) -> Measurement {
         for _ in 0..5 {
-            let address = self.addresses[self.leader()];
+            let address = address(self);
             let before = self.processor_time();
             match load::run(load, address, &new_codec) {
                 Err(problem) => println!("{}, and once more: {problem}", self.kind.name()),

@@ -1,24 +1,29 @@
 //! The parts `uses` and `uses-alone`: locks, a rate limiter, transactions and BullMQ, beside as many Valkeys as there are members.
+//! The part `ports`: some of these at each port, beside an earlier release.
 
 use std::collections::VecDeque;
 use std::io::Write;
 use std::time::Duration;
 
 use comfy_table::Table;
+use redis::FromRedisValue;
 
 use crate::codec::{Answer, Codec};
 use crate::load::{Load, Until};
 use crate::resp::{Resp, Wait};
-use crate::standalone::{Comparison, job_rates, take_turns};
+use crate::standalone::{Address, Comparison, PORTS, job_rate, take_turns};
 use crate::systems::{Kind, System};
 use crate::{KEYS, ROUNDS};
 
-const RELEASE: &str = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
+pub(crate) const RELEASE: &str =
+    "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
 const LIMIT: &str =
     "local n=redis.call('incr',KEYS[1]) if n==1 then redis.call('pexpire',KEYS[1],ARGV[1]) end return n";
 
 #[derive(Clone, Copy)]
-enum Use {
+pub(crate) enum Use {
+    Get,
+    Set,
     /// Taking a lock and releasing it are two requests.
     Lock,
     Limiter,
@@ -49,6 +54,8 @@ impl Codec for Client {
     fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
         let [release, limit] = self.hashes.each_ref().map(String::as_bytes);
         match (self.usage, self.held_lock.take()) {
+            (Use::Get, _) => encode(&[b"GET", key], to),
+            (Use::Set, _) => Resp.put(key, to),
             (Use::Lock, Some(lock)) => encode(&[b"EVALSHA", release, b"1", &lock, b"owner"], to),
             (Use::Lock, None) => {
                 let lock = self.held_lock.insert([b"lock:", key].concat());
@@ -77,13 +84,17 @@ impl Codec for Client {
     }
 }
 
-/// The requests per second, and the processor time for one in microseconds.
-fn run(system: &mut System, usage: Use, load: &Load) -> [f64; 2] {
+/// Sends one command to the leader.
+pub(crate) fn query<T: FromRedisValue>(system: &System, words: &[&str]) -> T {
     let mut leader = redis::Client::open(format!("redis://{}", system.leader_address())).expect("a URL");
-    let hashes: [String; 2] =
-        [RELEASE, LIMIT].map(|script| redis::cmd("SCRIPT").arg("LOAD").arg(script).query(&mut leader).expect("a hash"));
+    redis::cmd(words[0]).arg(&words[1..]).query(&mut leader).expect("a reply")
+}
+
+/// The requests per second, and the processor time for one in microseconds.
+pub(crate) fn run(system: &mut System, usage: Use, load: &Load, address: Address) -> [f64; 2] {
+    let hashes: [String; 2] = [RELEASE, LIMIT].map(|script| query(system, &["SCRIPT", "LOAD", script]));
     let waits_for_replica = matches!(system.kind, Kind::ValkeyReplicated(_));
-    let measured = system.load_with(load, || {
+    let measured = system.load_with(load, address, || {
         Box::new(Client { usage, hashes: hashes.clone(), waits_for_replica, held_lock: None, awaited: VecDeque::new() })
     });
     [measured.per_second, measured.cpu_us]
@@ -100,10 +111,11 @@ fn compare(kind: Kind, peer: Kind, pipeline: u64, duration: Duration) -> Table {
     for (what, usage) in
         [("locks", Use::Lock), ("rate limiter", Use::Limiter), ("MULTI INCR EXPIRE EXEC", Use::Transaction)]
     {
-        let figures = take_turns(systems, ROUNDS, |_, system| run(system, usage, &load));
+        let figures = take_turns(systems, ROUNDS, |_, system| run(system, usage, &load, System::leader_address));
         add(&format!("{what}, pipelines of {pipeline}: requests/s"), figures);
     }
-    add("BullMQ jobs/s, which wait for no replica of Valkey", job_rates(systems, ROUNDS, duration));
+    let figures = take_turns(systems, ROUNDS, |_, system| job_rate(system, duration));
+    add("BullMQ jobs/s, which wait for no replica of Valkey", figures);
     results.table
 }
 
@@ -113,4 +125,21 @@ pub(crate) fn replicated(duration: Duration) -> Table {
 
 pub(crate) fn alone(duration: Duration) -> Table {
     compare(Kind::LeasekvAlone, Kind::ValkeySynced, 16, duration)
+}
+
+pub(crate) fn at_each_port(duration: Duration) -> Table {
+    let mut results = Comparison::new(None);
+    for (what, usage, keys) in [("GET", Use::Get, KEYS), ("SET", Use::Set, KEYS), ("limiter's script", Use::Limiter, 0)]
+    {
+        let systems = &mut results.start(Kind::Leasekv, keys);
+        for (port, address) in PORTS {
+            for pipeline in [1, 16] {
+                let load = Load { connections: 64, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
+                let [rates, times] = take_turns(systems, ROUNDS, |_, system| run(system, usage, &load, address));
+                results.add(&format!("{what} at {port}, pipelines of {pipeline}: requests/s"), &rates, "");
+                results.add("  processor time of all servers for one, µs", &times, "");
+            }
+        }
+    }
+    results.table
 }
