@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use crate::codec::{Answer, Codec};
 use crate::load::{Load, Until, WARM_UP};
 use crate::resp::Resp;
-use crate::standalone::{Address, Comparison, at_follower, at_leader, job_rate, take_turns};
+use crate::standalone::{Address, Comparison, Figures, at_follower, at_leader, job_rate, take_turns};
 use crate::systems::{Kind, System};
 use crate::uses::{self, RELEASE, Use, encode, query};
 use crate::{KEYS, ROUNDS, syncs};
@@ -133,8 +133,8 @@ fn logged_share(system: &mut System, address: Address) -> [f64; 1] {
     [100.0 * (log_bytes(system) as f64 - before as f64) / attempted_bytes]
 }
 
-/// Clients at all members take one lock and release it at once. After a failed attempt, they sleep for a random time
-/// of up to `backoff`. Returns the wins per second, and the percentages of the leader and of each follower.
+/// Clients at all members take one lock and release it at once. Before their next attempt, they sleep for a random
+/// time of up to `backoff`. Returns the wins per second: all, those at the leader, and those at each follower.
 fn hand_overs(system: &System, backoff: Duration, duration: Duration) -> [f64; 4] {
     let hash: String = query(system, &["SCRIPT", "LOAD", RELEASE]);
     let leader = system.leader();
@@ -151,18 +151,17 @@ fn hand_overs(system: &System, backoff: Duration, duration: Duration) -> [f64; 4
                     if client(&take) == "+OK\r\n" {
                         wins += u32::from(Instant::now() >= counted_from);
                         assert_eq!(client(&release), ":1\r\n", "the lock has another owner");
-                    } else {
-                        thread::sleep(backoff.mul_f64(rng.random()));
                     }
+                    thread::sleep(backoff.mul_f64(rng.random()));
                 }
                 wins
             })
         }));
         threads.into_iter().map(|thread| thread.join().expect("it works")).collect()
     });
-    let all = f64::from(wins.iter().sum::<u32>());
-    let share = |member: usize| 100.0 * f64::from(wins.iter().skip(member).step_by(3).sum::<u32>()) / all;
-    [all / duration.as_secs_f64(), share(0), share(1), share(2)]
+    let [leader, one, other] =
+        [0, 1, 2].map(|member| f64::from(wins.iter().skip(member).step_by(3).sum::<u32>()) / duration.as_secs_f64());
+    [leader + one + other, leader, one, other]
 }
 
 pub(crate) fn measure(duration: Duration) -> Table {
@@ -180,14 +179,14 @@ pub(crate) fn measure(duration: Duration) -> Table {
 
     let systems = &mut results.start(kind, 0);
     for (what, backoff) in [("with", MAX_BACKOFF), ("without", Duration::ZERO)] {
-        let all = take_turns(systems, ROUNDS, |_, system| hand_overs(system, backoff, duration));
-        let names = [
-            &format!("hand-overs/s of one lock among {CONTENDERS} clients, {what} backoff"),
-            "  won at the leader, %",
-            "  at one follower, %",
-            "  at the other, %",
-        ];
-        names.iter().zip(&all).for_each(|(name, figures)| results.add(name, figures, ""));
+        let [all, members @ ..] = take_turns(systems, ROUNDS, |_, system| hand_overs(system, backoff, duration));
+        results.add(&format!("hand-overs/s of one lock among {CONTENDERS} clients, {what} backoff"), &all, "");
+        // One member can win a whole round, so these are shares of all rounds together.
+        for (member, wins) in ["the leader", "one follower", "the other"].into_iter().zip(members) {
+            let totals = wins.0.iter().zip(&all.0).map(|(own, all)| [own, all].map(|it| it.iter().sum::<f64>()));
+            let shares = Figures(totals.map(|[own, all]| vec![100.0 * own / all]).collect());
+            results.add(&format!("  won at {member}, %"), &shares, "");
+        }
     }
 
     let load = Load { connections: 64, pipeline: 1, keys: KEYS, until: Until::Elapsed(duration) };
@@ -195,18 +194,20 @@ pub(crate) fn measure(duration: Duration) -> Table {
     for (what, usage) in [("a limiter that allows", Use::Limiter), ("uncontended locks", Use::Lock), ("SET", Use::Set)]
     {
         for (member, address) in MEMBERS {
-            let [rates, _] = take_turns(systems, ROUNDS, |_, system| {
+            let [rates, times] = take_turns(systems, ROUNDS, |_, system| {
                 expire_keys(system, duration);
                 uses::run(system, usage, &load, address)
             });
             results.add(&format!("{what} at {member}: requests/s"), &rates, "");
+            results.add("  processor time of all servers for one, µs", &times, "");
         }
     }
-    let [rates, _] = take_turns(systems, ROUNDS, |_, system| {
+    let [rates, times] = take_turns(systems, ROUNDS, |_, system| {
         // Node.js needs time to start.
         expire_keys(system, 2 * duration + Duration::from_secs(1));
         job_rate(system, 2 * duration)
     });
     results.add("BullMQ jobs/s", &rates, "");
+    results.add("  processor time of all servers for one, µs", &times, "");
     results.table
 }
