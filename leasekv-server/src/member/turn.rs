@@ -236,9 +236,9 @@ impl Member {
     /// without requests: to renew the lease, to log the current time, or to upgrade the log format.
     ///
     /// `has_applied` means that this turn has applied entries. The replies for those entries must be sent before a slow
-    /// trial begins.
+    /// trial begins. So must the reply to a slow read, or one turn could take two time limits.
     fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
-        let last = self.core.last_index();
+        let (last, has_read_long) = (self.core.last_index(), self.forwarding.has_read_used_up_last_turn());
         while !self.forwarding.given_up.is_stalling(clock) {
             let mut agenda = self.agenda();
             let Member {
@@ -246,7 +246,7 @@ impl Member {
             } = self;
             // Entries for slow and for quick requests alternate. `is_slow` means that the slow requests are next.
             let is_slow = inbox.is_next_entry_slow(!requests.gathered().is_empty());
-            agenda.may_run_trial &= !(has_applied && is_slow);
+            agenda.may_run_trial &= !(has_applied && is_slow || has_read_long);
             // A trial can start before the earlier entries are applied, by *redoing* them: it runs their writes before
             // its own requests. Forbid that in two cases. First, the trial is known to be slow, and would delay the
             // replies for the earlier entries. Second, this turn has already created entries: any trial may turn out to
