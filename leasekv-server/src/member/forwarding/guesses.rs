@@ -22,7 +22,7 @@ use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;
-use crate::redis::{Class, Keyspace, Spec};
+use crate::redis::{Class, Spec};
 
 /// Beyond so many scripts, or pairs of a script and a key, all are forgotten.
 const MAX_REMEMBERED: usize = 1 << 16;
@@ -77,14 +77,15 @@ fn slot(key: &[u8]) -> usize {
 }
 
 impl Guesses {
-    /// Whether a write is expected to change nothing, unless a pending one changes its keys first.
+    /// Whether a write is expected to change nothing, unless a pending one changes its keys first. `is_no_op` answers
+    /// for a plain command.
     #[inline]
-    pub(super) fn expects_no_change(&mut self, spec: &Spec, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+    pub(super) fn expects_no_change(&mut self, spec: &Spec, args: &[&[u8]], is_no_op: impl Fn() -> bool) -> bool {
         if !spec.may_change_nothing() || spec.may_block() {
             return false;
         }
         let expects = match script_hashes(spec, args) {
-            None => keyspace.is_no_op(spec, args),
+            None => is_no_op(),
             Some([script, pair]) => self.scripts.get_mut(&script).is_some_and(|history| {
                 history.paused_runs = history.paused_runs.max(1) - 1;
                 history.paused_runs == 0 && (history.new_keys >= NEW_KEYS_FOR_ANY || self.harmless.contains(&pair))

@@ -82,7 +82,7 @@ struct Pending {
     request: Submitted,
     args: Vec<u8>,
     role: Role,
-    /// Whether this is a write that is expected to change its keys.
+    /// Whether this is a write that was not expected to do nothing.
     may_change: bool,
     /// The request's number among all requests of this process, in the order of their arrival.
     serial: u64,
@@ -246,9 +246,11 @@ impl Origin {
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if request.needs_leader() { Role::Write } else { Role::Read };
         let connection = request.connection;
-        let may_change = role == Role::Write && !self.guesses.expects_no_change(request.spec, args, keyspace);
+        // A request behind a logged one is logged anyway, so a pipeline saves the lookups of its keys.
+        let is_no_op = || !clients.awaits_position(connection) && keyspace.is_no_op(request.spec, args);
+        let may_change = role == Role::Write && !self.guesses.expects_no_change(request.spec, args, is_no_op);
         let needs_log_position = may_change
-            || role == Role::Write && !self.may_guess(&request, args, clients)
+            || role == Role::Write && !self.may_guess(&request, args, keyspace, clients)
             || request.follows_consumer_creation()
             || self.awaits_pop(&request, args, keyspace)
             || request.spec.may_block() && self.unsettled.has(connection) && may_wait(request.spec, args);
@@ -278,7 +280,7 @@ impl Origin {
     }
 
     /// Whether a write that is expected to change nothing may wait outside the log.
-    fn may_guess(&mut self, request: &Submitted, args: &[&[u8]], clients: &Clients) -> bool {
+    fn may_guess(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &Clients) -> bool {
         if !request.has_client() || clients.is_half_closed(request.connection) {
             return false;
         }
@@ -286,7 +288,7 @@ impl Origin {
         // The keys are noted only now, so that writes cost nothing more while there are no guesses.
         let noted_below = std::mem::replace(&mut self.guesses.noted_below, self.next_serial);
         let unnoted = self.queue.range(self.queue.partition_point(|write| write.serial < noted_below)..);
-        for write in unnoted.filter(|write| write.may_change) {
+        for write in unnoted.filter(|it| it.may_change && !keyspace.is_no_op(it.request.spec, &it.args())) {
             self.guesses.note_pending(write.serial, write.request.spec, &write.args());
         }
         !self.guesses.has_pending_change(oldest.serial, request.spec, args)
