@@ -81,13 +81,13 @@ fn the_listing_names_each_write_and_no_value() {
         &["EXEC"],
         &["EVAL", "redis.call('SELECT', 5) redis.call('flushdb')", "0"],
         &["EVAL", large, "0"],
-        &["DEL", "last"],
+        &["INCR", "last"],
     ] {
         let reply = client.submit(request);
         assert!(!matches!(reply, Value::Error(_)), "{request:?}: {reply:?}");
     }
     let listing = wait_until("all is known to be committed", || {
-        Some(run(&data, &["--list-writes"]).0).filter(|it| it.ends_with(" DEL last\n"))
+        Some(run(&data, &["--list-writes"]).0).filter(|it| it.ends_with(" INCR last\n"))
     });
     let expected = [
         "db0 SET first",
@@ -98,17 +98,18 @@ fn the_listing_names_each_write_and_no_value() {
         "db3 SET part1",
         "db3 SET part2",
         "db3 SET part3",
-        "db3 DEL last",
+        "db3 INCR last",
     ];
     let mut listed = writes(&listing);
     listed.dedup();
     assert_eq!(listed.iter().map(|it| it.trim_end_matches(" (ONCE)")).collect::<Vec<_>>(), expected);
 
     // An outcome counts from its last part, in the listing as in the dump.
-    let ((flush, _), (parts, _), (last, time)) = (find(&data, "FLUSHDB"), find(&data, "part1"), find(&data, "DEL"));
+    let ((flush, _), (parts, _), (last, time)) =
+        (find(&data, "FLUSHDB"), find(&data, "part1"), find(&data, "INCR last"));
     assert_eq!(writes(&run(&data, &["--list-writes", "--since", &flush, "--until", &last]).0), expected[4..8]);
     assert_eq!(writes(&run(&data, &["--list-writes", "--since", &parts]).0), expected[5..]);
-    assert!(run(&data, &["--list-writes", "--since", &time, "--until", &time]).0.contains("DEL last"));
+    assert!(run(&data, &["--list-writes", "--since", &time, "--until", &time]).0.contains("INCR last"));
     assert_eq!(present(&run(&data, &["--dump", "--until", &parts]).0, "counter part1 part3"), "counter");
     assert_eq!(present(&run(&data, &["--dump", "--until", &last]).0, "part1 part3"), "part1 part3");
     let (nothing, said) = run(&data, &["--list-writes", "--until", "1 hour ago"]);
