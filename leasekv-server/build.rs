@@ -32,8 +32,8 @@ const FIXES: &[Change] = &[
 const CHANGES: &[Change] = &[
     // The meter itself.
     ("lstate.h", "#include \"lzio.h\"", "@\n#include \"meter.h\""),
-    ("lstate.h", "lu_mem gcdept;", "Meter *meter; Spare spare; Young young; @"),
-    ("lstate.c", "g->gcdept = 0;", "@ g->meter = NULL; g->spare = (Spare){0}; g->young = (Young){0};"),
+    ("lstate.h", "lu_mem gcdept;", "Meter *meter; Spare spare; @"),
+    ("lstate.c", "g->gcdept = 0;", "@ g->meter = NULL; g->spare = (Spare){0};"),
     ("lauxlib.c", "#include \"lauxlib.h\"", "@\n#include \"lstate.h\""),
     ("lbaselib.c", "#include \"lualib.h\"", "@\n#include \"lstate.h\""),
     ("lstrlib.c", "#include \"lualib.h\"", "@\n#include \"lstate.h\""),
@@ -63,8 +63,6 @@ const CHANGES: &[Change] = &[
     ("lstrlib.c", "init++;   /* 1st char is already checked */", "@ meter_spend(L, 1 + l2 / METER_BYTES);"),
     // Memory.
     ("lstate.c", "lua_assert(g->totalbytes == sizeof(LG));", "meter_free_spare(L); @"),
-    ("lgc.c", "void luaC_barrierf (", "#include \"young.c\"\n@"),
-    ("lstring.c", "ts->tsv.hash = h;", "@ G(L)->young.hashes[G(L)->young.strings++ % YOUNG_STRINGS] = h;"),
     ("lstring.c", "size_t l1;", "@ meter_reserve(L, l, l); meter_charge(L, l / METER_BYTES);"),
     ("lzio.c", "if (n > buff->buffsize) {", "@ meter_reserve(L, n, n);"),
     ("ltable.c", "static void resize (lua_State *L, Table *t, int nasize, int nhsize) {",

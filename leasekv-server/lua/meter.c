@@ -108,7 +108,6 @@ void meter_free_spare(lua_State *L) {
 void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_bytes) {
   Spare *spare = &G(L)->spare;
   void *new_block = NULL;
-  G(L)->young.debt += new_bytes;
   if (may_be_spare(new_bytes) && spare->first[new_bytes]) {
     new_block = spare->first[new_bytes];
     ASAN_UNPOISON_MEMORY_REGION(new_block, new_bytes);

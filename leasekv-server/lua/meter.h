@@ -6,7 +6,7 @@
  * - counts its work, also inside the compiler and the libraries, and asks now and then whether it may go on;
  * - refuses allocations that are far beyond its limit, and recursion that could overflow the C stack;
  * - has tables that scripts cannot change;
- * - keeps some small blocks of memory for reuse, and frees new garbage early: see `young.c`.
+ * - keeps some small blocks of memory for reuse.
  */
 #ifndef METER_H
 #define METER_H
@@ -49,17 +49,6 @@ typedef struct Spare {
   void *first[SPARE_BLOCK_BYTES + 1];
   size_t bytes;
 } Spare;
-
-#define YOUNG_STRINGS 1024
-
-/* What has been allocated since the last run of `young.c`. */
-typedef struct Young {
-  /* The bytes, less those that the last run has visited. */
-  ptrdiff_t debt;
-  /* The number of strings, and the hashes of the last ones. */
-  size_t strings;
-  unsigned int hashes[YOUNG_STRINGS];
-} Young;
 
 #define METER_OUT_OF_MEMORY 1
 /* Allocating, copying or comparing this many bytes is one unit of work. */

@@ -56,34 +56,6 @@ fn a_request_at_a_limit_changes_no_library_and_no_key() {
     }
 }
 
-/// Garbage is freed between two calls: see `lua/young.c`.
-#[test]
-fn what_a_function_keeps_outlives_the_garbage_of_its_call() {
-    let keepers = [
-        "kept[n % 7] = {'value ' .. n} return (kept[(n - 1) % 7] or {})[1]",
-        "local old, text = kept.f, 'value ' .. n kept = {f = function() return text end} return old and old()",
-        "local old = next(kept) kept[old or 0] = nil kept['value ' .. n] = true return old",
-        // Only an upvalue refers to the stack of the coroutine.
-        "local old = kept.get and kept.get() \
-         if n % 5 == 1 then coroutine.wrap(function() \
-           local text kept.get, kept.set = function() return text end, function(new) text = new end coroutine.yield() \
-         end)() end kept.set('value ' .. n) return old",
-        "local old = getmetatable(kept) setmetatable(kept, {'value ' .. n}) return old and old[1]",
-        "kept.weak = kept.weak or setmetatable({}, {__mode = 'v'}) local old = kept.weak[1] \
-         kept.weak[1], kept.weak[n % 9 + 2] = 'value ' .. n, {} return old",
-    ];
-    let mut keyspace = Keyspace::latest(1);
-    for keeper in keepers {
-        let garbage = "local n = args[1] + 0 for i = 1, n % 13 * 20 do local _ = {'waste ' .. n + i} end";
-        assert_eq!(load(&mut keyspace, &library("f", &format!("{garbage} {keeper}"))), "$1 f");
-        run(&mut keyspace, "fcall f 0 1");
-        for n in 2..1_000 {
-            let reply = run(&mut keyspace, &format!("fcall f 0 {n}"));
-            assert!(reply.ends_with(&format!(" value {}", n - 1)), "{keeper}: {reply} in call {n}");
-        }
-    }
-}
-
 #[test]
 fn at_the_limit_loading_fails_and_nothing_is_forgotten() {
     let mut keyspace = Keyspace::latest(1);

@@ -55,7 +55,6 @@ unsafe extern "C-unwind" {
     fn meter_attach(state: *mut lua_State, meter: *const Shared) -> c_int;
     fn meter_used(state: *mut lua_State) -> usize;
     fn meter_collect(state: *mut lua_State);
-    fn meter_collect_young(state: *mut lua_State);
     fn meter_protect(state: *mut lua_State) -> c_int;
     safe fn meter_stack_bottom() -> usize;
 }
@@ -161,9 +160,7 @@ impl MeteredLua {
         let runner =
             unsafe { std::mem::transmute::<NonNull<dyn Runner + '_>, NonNull<dyn Runner + 'static>>(runner.into()) };
         meter.runner.set(Some(runner));
-        // SAFETY: `self` owns the state, and no script runs. The values that Rust refers to have handles.
-        unsafe { meter_collect_young(meter.state.get()) };
-        // SAFETY: As above.
+        // SAFETY: `self` owns the state.
         meter.base.set(unsafe { meter_used(meter.state.get()) });
         for bytes in [&meter.live, &meter.peak, &meter.held] {
             bytes.set(0);
