@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::arguments::Options;
@@ -24,7 +25,7 @@ use crate::trace::record::FORMAT;
 pub(super) const SHRUNK_PURPOSE: &str = "A failing run, cut down by --shrink";
 const FOREIGN: &str = "a file that the bench has not written";
 
-/// How much of an HTML or XML file is examined.
+/// How much is examined of a file that is not a whole JSON value.
 const HEAD_BYTES: u64 = 4096;
 /// The limit for the first JSON value. The largest one that the bench writes is a whole file for Gradescope.
 const MAX_JSON_BYTES: u64 = 64 << 20;
@@ -33,9 +34,18 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Keys that each line of `--json`, and each line of `--history`, has among others.
 const RESULT_KEYS: [&str; 5] = ["config", "seed", "passed", "virtual", "command"];
 const HISTORY_KEYS: [&str; 7] = ["time_ns", "event", "op", "client", "mid", "request", "key"];
-/// All keys of the two forms of `--gradescope`, sorted. Other autograders use the same format, so no key may differ.
-const GRADES_KEYS: [&[&str]; 2] =
-    [&["execution_time", "output", "output_format", "score", "tests"], &["output", "output_format", "score"]];
+/// All keys, sorted, of a file of `--gradescope`, of each test in it, and of the file for a program that cannot be run.
+const GRADES_KEYS: [&str; 5] = ["execution_time", "output", "output_format", "score", "tests"];
+const TEST_KEYS: [&str; 7] = ["max_score", "name", "name_format", "output", "output_format", "score", "status"];
+const REFUSAL_KEYS: [&str; 3] = ["output", "output_format", "score"];
+
+/// How results, a trace and grades begin, and a text that follows soon. Their first JSON value is long, so a full disk or
+/// SIGKILL may leave only a part of it.
+const BEGINNINGS: [(&str, &str); 3] = [
+    (r#"{"answers":"#, r#","bursts":{"#),
+    (r#"{"event":"start","#, r#""format":"leasekv-trace""#),
+    ("{\n  \"execution_time\": ", "\n  \"output_format\": \"text\",\n"),
+];
 
 type Object = BTreeMap<String, Box<RawValue>>;
 
@@ -68,7 +78,7 @@ pub(super) fn refuse_foreign(path: &Path) -> io::Result<()> {
 /// Fails if there is a file at `path` that the config of `--shrink` must not replace. Such a config is the input of
 /// later commands, so only `--shrink` may replace it.
 pub(super) fn refuse_unless_shrunk(path: &Path) -> io::Result<()> {
-    let is_shrunk = path.is_file() && first_object(path).is_some_and(|it| has_text(&it, "purpose", SHRUNK_PURPOSE));
+    let is_shrunk = path.is_file() && first_object(path).is_ok_and(|it| has_text(&it, "purpose", SHRUNK_PURPOSE));
     if is_shrunk { Ok(()) } else { refuse_foreign(path) }
 }
 
@@ -88,14 +98,22 @@ fn input_at(path: &Path, option: &str, options: &Options) -> Option<&'static str
 /// Whether writing to `path` loses nothing but an output of the bench. A file that cannot be read is not replaceable.
 fn is_replaceable(path: &Path) -> bool {
     // Only regular files are read, because reading from a pipe or a terminal would block.
-    let has_contents = path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
-    !has_contents || is_page_or_junit(path) || first_object(path).is_some_and(|it| is_output(&it))
-}
-
-fn is_page_or_junit(path: &Path) -> bool {
+    if !path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
+        return true;
+    }
     let head = program::read_head(path, HEAD_BYTES);
     let head = String::from_utf8_lossy(&head);
     let head = head.trim_start_matches('\u{feff}');
+    match first_object(path) {
+        Ok(first) => is_output(&first),
+        Err(error) if error.is_eof() => {
+            BEGINNINGS.iter().any(|(start, sign)| head.starts_with(start) && head.contains(sign))
+        }
+        Err(_) => is_page_or_junit(head),
+    }
+}
+
+fn is_page_or_junit(head: &str) -> bool {
     head.starts_with("<!DOCTYPE html>") && head.contains(" · leasekv</title>")
         || head.starts_with("<?xml ") && head.contains("\n<testsuite name=\"leasekv\" tests=")
 }
@@ -103,10 +121,18 @@ fn is_page_or_junit(path: &Path) -> bool {
 /// Whether the first value of a file is that of a trace, of results, of a history or of grades.
 fn is_output(first: &Object) -> bool {
     let has_all = |keys: &[&str]| keys.iter().all(|key| first.contains_key(*key));
-    has_text(first, "format", FORMAT)
-        || has_all(&RESULT_KEYS)
-        || has_all(&HISTORY_KEYS)
-        || GRADES_KEYS.iter().any(|keys| first.keys().eq(*keys))
+    has_text(first, "format", FORMAT) || has_all(&RESULT_KEYS) || has_all(&HISTORY_KEYS) || is_grades(first)
+}
+
+/// Other autograders and graders by hand use Gradescope's format too, so nothing may differ from what the bench writes.
+fn is_grades(file: &Object) -> bool {
+    let has_only = |object: &Object, keys: &[&str]| object.keys().eq(keys) && has_text(object, "output_format", "text");
+    if has_only(file, &REFUSAL_KEYS) {
+        return file["score"].get() == "0";
+    }
+    has_only(file, &GRADES_KEYS)
+        && serde_json::from_str::<Vec<Object>>(file["tests"].get())
+            .is_ok_and(|tests| tests.iter().all(|test| has_only(test, &TEST_KEYS)))
 }
 
 fn has_text(object: &Object, key: &str, text: &str) -> bool {
@@ -114,10 +140,10 @@ fn has_text(object: &Object, key: &str, text: &str) -> bool {
 }
 
 /// The JSON object with which a file begins.
-fn first_object(path: &Path) -> Option<Object> {
-    let mut reader = BufReader::new(File::open(path).ok()?.take(MAX_JSON_BYTES));
-    if reader.fill_buf().ok()?.starts_with(BYTE_ORDER_MARK) {
+fn first_object(path: &Path) -> serde_json::Result<Object> {
+    let mut reader = BufReader::new(File::open(path).map_err(serde_json::Error::io)?.take(MAX_JSON_BYTES));
+    if reader.fill_buf().map_err(serde_json::Error::io)?.starts_with(BYTE_ORDER_MARK) {
         reader.consume(BYTE_ORDER_MARK.len());
     }
-    serde_json::Deserializer::from_reader(reader).into_iter().next()?.ok()
+    Object::deserialize(&mut serde_json::Deserializer::from_reader(reader))
 }

@@ -158,6 +158,10 @@ fn no_output_overwrites_an_input_or_a_file_that_the_bench_has_not_written() {
         ("index.html", "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<title>My leasekv</title>\n"),
         ("pytest.xml", "<?xml version=\"1.0\"?>\n<testsuites>\n<testsuite name=\"pytest\" tests=\"1\">\n"),
         ("by-hand.json", r#"{"score": 7, "output": "late", "tests": []}"#),
+        ("late.json", r#"{"score": 7, "output": "late", "output_format": "text"}"#),
+        ("markdown.json", r#"{"score": 0, "output": "**late**", "output_format": "md"}"#),
+        ("style.json", r#"{"score": 2, "execution_time": 1, "output": "", "output_format": "text", "tests": [{}]}"#),
+        ("quiz.json", r#"{"answers":["a","#),
         ("seeds.jsonl", "{\"config\": \"crash-1\", \"seed\": 3}\n"),
     ];
     for (file, text) in files {
@@ -272,6 +276,21 @@ fn the_outputs_of_earlier_releases_are_replaced_also_with_windows_line_endings()
             bench.write("old", &text);
             let output = run(&bench, "short.json --virtual --json old");
             assert!(stdout(&output).contains("Wrote old"), "{text}{}", stderr(&output));
+        }
+    }
+}
+
+#[test]
+fn an_output_that_was_cut_short_is_replaced() {
+    let bench = Bench::new(json!({"requests": 1}));
+    for option in OUTPUT_OPTIONS {
+        let line = format!("short.json --virtual --seed 3 {option} out");
+        run(&bench, &line);
+        let whole = fs::read(bench.path("out")).unwrap();
+        for length in [300.min(whole.len()), whole.len() - 3] {
+            fs::write(bench.path("out"), &whole[..length]).unwrap();
+            let output = run(&bench, &line);
+            assert!(stdout(&output).contains("Wrote out"), "{option}, {length} bytes: {}", stderr(&output));
         }
     }
 }
