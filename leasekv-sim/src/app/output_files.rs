@@ -104,6 +104,18 @@ pub(super) fn redirected_stream(path: &Path) -> Option<File> {
     streams.into_iter().flatten().map(File::from).find(|stream| inode(stream.metadata()) == Some(target))
 }
 
+/// Whether `path` leads to `/dev/null`, which any number of outputs may share.
+pub(super) fn is_discarded(path: &Path) -> bool {
+    !input::is_stdio(path) && are_same(path, Path::new("/dev/null"))
+}
+
+/// Whether `path` leads to a standard stream, a pipe or a device. Files beside it are not what the user has asked for.
+pub(super) fn is_stream(path: &Path) -> bool {
+    input::is_stdio(path)
+        || redirected_stream(path).is_some()
+        || path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
+}
+
 /// Identifies a regular file, under whichever name.
 fn inode(metadata: io::Result<Metadata>) -> Option<(u64, u64)> {
     metadata.ok().filter(Metadata::is_file).map(|it| (it.dev(), it.ino()))

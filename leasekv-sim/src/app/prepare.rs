@@ -73,7 +73,7 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, Refusal> {
     let is_series = options.seeds.as_ref().is_some_and(|seeds| seeds.count() > 1);
     let is_repeated = options.runs.is_some() || (is_series && !is_embedded);
     let is_sweep = is_repeated || (options.seeds.is_some() && is_embedded);
-    let of_task = |path: &PathBuf, task: &Task| match is_suite {
+    let of_task = |path: &PathBuf, task: &Task| match is_suite && !output_files::is_discarded(path) {
         true => output_files::with_name(path, &task.config.name),
         false => path.clone(),
     };
@@ -88,10 +88,11 @@ pub(crate) fn plan(options: &Options) -> Result<Plan, Refusal> {
         ("--gradescope", options.gradescope.as_ref()),
         ("--junit", options.junit.as_ref()),
     ];
-    let is_piped = |path: &&PathBuf| is_suite && input::is_stdio(path);
-    if let Some((name, _)) = per_task.iter().find(|(_, path)| path.as_ref().is_some_and(is_piped)) {
+    let is_piped = |path: &&PathBuf| is_suite && output_files::is_stream(path) && !output_files::is_discarded(path);
+    if let Some((name, path)) = per_task.iter().find_map(|(name, path)| Some((name, path.filter(is_piped)?))) {
+        let path = path.display();
         return Err(Refusal::Command(format!(
-            "{name} -: `all`, a pattern or several tests write a file for each test, so it needs a file name"
+            "{name} {path}: `all`, a pattern or several tests write a file for each test, so it needs a file name"
         )));
     }
     for task in &tasks {
@@ -223,7 +224,7 @@ pub(super) fn output_file(option: &str, path: &Path, options: &Options) -> Resul
 
 /// Returns an error if two options name the same file.
 fn refuse_same_file(wanted: &[(&str, PathBuf)]) -> Result<(), String> {
-    for (position, (name, path)) in wanted.iter().enumerate() {
+    for (position, (name, path)) in wanted.iter().enumerate().filter(|(_, it)| !output_files::is_discarded(&it.1)) {
         let mut before = wanted[..position].iter();
         if let Some((other, _)) = before.find(|(_, other)| output_files::are_same(other, path)) {
             let path = path.display();

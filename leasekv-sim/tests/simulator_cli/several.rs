@@ -108,6 +108,27 @@ fn the_index_of_the_reports_is_an_output_like_the_others() {
 }
 
 #[test]
+fn several_tests_write_no_files_beside_a_device_or_a_pipe() {
+    let bench = with_configs(&["other.json"]);
+    // With links, a failure of this test leaves nothing in /dev.
+    assert!(
+        shell(&bench, "ln -s /dev/null null && ln -s /dev/stdout out && mkfifo pipe && touch log").status.success()
+    );
+    let files = || fs::read_dir(&bench.directory).unwrap().count();
+    let before = files();
+    let line = "run short.json other.json --virtual --seed 1";
+    let output = shell(&bench, &format!("{line} --trace null --history null --report null --json null --junit null"));
+    assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(0), ""));
+    for option in ["--trace", "--history", "--report"] {
+        for (path, redirection) in [("pipe", ""), ("out", ""), ("out", "> log")] {
+            let output = shell(&bench, &format!("{line} {option} {path} {redirection}"));
+            assert!(stderr(&output).starts_with(&format!("error: {option} {path}: ")), "{output:?}");
+        }
+    }
+    assert_eq!(files(), before);
+}
+
+#[test]
 fn a_selection_with_a_mistake_plays_nothing() {
     let bench = with_configs(&["mine/put.json"]);
     for (tests, said) in [
