@@ -71,6 +71,10 @@ fn sweep(sweep: &Sweep) -> Value {
         .collect();
     let violations = sweep.violations().count();
     let excused = sweep.samples.iter().filter(|sample| sample.is_excused());
+    let skipped = sweep
+        .skipped_faults()
+        .next()
+        .map(|(seed, text)| json!({"runs": sweep.skipped_faults().count(), "seed": seed.to_string(), "text": text}));
     let seeds = || sweep.samples.iter().map(|sample| sample.seed);
     // Only the first failures are shown, so put the most serious kind first: correctness violations.
     let mut shown_failures = failures.clone();
@@ -87,6 +91,7 @@ fn sweep(sweep: &Sweep) -> Value {
         "excused": sweep.excused(),
         "excused_seeds": excused.take(MAX_FAILURES).map(|sample| sample.seed).collect::<Vec<_>>(),
         "incomplete": sweep.incomplete(),
+        "skipped": skipped,
         "violations": violations,
         "failures": shown_failures,
         "failed": failures.len(),

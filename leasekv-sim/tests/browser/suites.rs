@@ -113,6 +113,39 @@ fn a_failed_test_has_its_cause_and_no_grades() {
 
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver"]
+fn the_index_a_run_and_a_series_tell_of_a_skipped_kill() {
+    let bench =
+        Bench::new(json!({"requests": 10, "mix": 0, "replicas": 5, "start_wait": 2, "lifetime": 8, "end_wait": 3}));
+    let mut config: Value = serde_json::from_slice(&fs::read(bench.path("short.json")).unwrap()).unwrap();
+    // The second kill comes before there is a new leader.
+    config["events"] = json!([{"type": "kill_leader", "time": 2}, {"type": "kill_leader", "time": 2.0001}]);
+    let [short, twice, page] =
+        [bench.path("short.json"), bench.write("twice.json", &config.to_string()), bench.path("r.html")];
+    const SKIPPED: &str = "was skipped, because the bench knew no living leader";
+    let browser = Browser::start();
+    let open = |option: &str| {
+        let output = simulator(&[text(&short), text(&twice), "--virtual", option, "--report", text(&page)]);
+        browser.open(&page);
+        assert_eq!(browser.text("#verdict"), "✓ ALL PASSED", "{output:?}");
+    };
+
+    open("--seed=1");
+    let rows = [1, 2].map(|row| browser.text(&format!("#tests tbody:nth-of-type({row})")));
+    assert!(!rows[0].contains("Hint: ") && rows[1].contains("Hint: ") && rows[1].contains(SKIPPED), "{rows:?}");
+    open_test(&browser, 1);
+    assert!(browser.text("#story").contains(SKIPPED), "{}", browser.text("#story"));
+
+    open("--seeds=2");
+    assert_eq!(browser.text("#skipped"), "A fault was skipped, and so not tested, in: twice");
+    let note = browser.text("#twice .skipped");
+    assert!(note.contains("in 2 runs. Seed 0: ") && note.contains(SKIPPED), "{note}");
+    assert_eq!(browser.run("return document.querySelector('#short .skipped')"), Value::Null);
+    browser.screenshot("sweep-skipped");
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn an_interrupted_suite_links_to_no_page_of_an_earlier_command() {
     let bench = Bench::new(json!({"requests": 1, "mix": 0, "lifetime": 600}));
     fs::copy(bench.path("short.json"), bench.path("second.json")).unwrap();

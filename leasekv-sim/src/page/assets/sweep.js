@@ -167,6 +167,11 @@
     return list.length ? el("p", { id: "wrong", class: "bad" }, "Look at: ", list.flatMap((sweep) => [
       el("a", { href: `#${sweep.config}` }, `${sweep.config} (${sweep.violations ? `${plural(sweep.violations, "violation")}, ` : ""}${sweep.failed} of ${sweep.seeds} failed)`), " "])) : null;
   };
+  const skipped = () => {
+    const list = data.sweeps.filter((sweep) => sweep.skipped);
+    return list.length ? el("p", { id: "skipped", class: "excused" }, "A fault was skipped, and so not tested, in: ",
+      list.flatMap((sweep) => [el("a", { href: `#${sweep.config}` }, sweep.config), " "])) : null;
+  };
   document.body.classList.add("sweep");
   document.body.append(
     el("header", {}, el("span", { id: "verdict", class: `badge ${tone[0]}` }, tone[1]),
@@ -174,7 +179,7 @@
       el("span", { class: "soft" }, `${total < data.planned ? `${total} of ${plural(data.planned, "run")}` : plural(total, "run")} ${way}, ${passed} passed, ${excused ? `${excused} excused, ` : ""}${violations} with a violation`),
       el("button", { id: "theme", "aria-label": "Light or dark", onclick: () => L.theme.toggle() }, "Light / dark")),
     el("main", {},
-      data.sweeps.length > 1 ? wrong() : null,
+      data.sweeps.length > 1 ? [wrong(), skipped()] : null,
       data.sweeps.length > 1 ? el("nav", { class: "scroll", "aria-label": "configs" }, el("table", { class: "numbers" },
         el("thead", {}, el("tr", {}, ["config", "runs", "failed", ...(excused ? ["excused"] : []), "violations", "messages (median)", "failures (greatest)", "median latency", "longest request", "longest outage"].map(
           (text) => el("th", { scope: "col" }, text)))),
@@ -192,6 +197,8 @@
         sweep.excused ? el("p", { class: "excused" },
           `Excused: ${plural(sweep.excused, "run")} (seed ${sweep.excused_seeds.join(", ")}${sweep.excused > sweep.excused_seeds.length ? ", …" : ""}). `,
           "The course would fail such a run, but no replica can pass its draw, because too many clients begin with a get. It keeps its tiers.") : null,
+        sweep.skipped ? el("p", { class: "excused skipped" },
+          `Not tested: a fault was skipped in ${plural(sweep.skipped.runs, "run")}. Seed ${sweep.skipped.seed}: `, L.quoted(sweep.skipped.text), ".") : null,
         failures(sweep),
         el("div", { class: "plots" }, sweep.metrics.map(metric))))));
   window.leasekv = { data };
