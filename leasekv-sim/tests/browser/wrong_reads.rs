@@ -17,9 +17,9 @@ struct WrongRead {
 }
 
 impl WrongRead {
-    /// The replica stores `instead` in place of the fifth put's value.
+    /// The replica stores the Python expression `instead` in place of the fifth put's value.
     fn open(instead: &str) -> WrongRead {
-        let loses = format!("self.values[key] = {instead:?} if self.puts == 4 else value");
+        let loses = format!("self.values[key] = {instead} if self.puts == 4 else value");
         let program = Program::with(&[ANSWERS_AT_ONCE, (STORES, &loses)]);
         program.bench("-r @replica.py simple-1 --virtual --seed 1 --report @report.html --trace @trace.jsonl");
         let trace = program.read("trace.jsonl");
@@ -47,7 +47,7 @@ impl WrongRead {
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver"]
 fn the_get_and_the_put_that_it_missed_are_shown_together() {
-    let run = WrongRead::open("");
+    let run = WrongRead::open("''");
     let browser = &run.browser;
     let headline = browser.text("#story .cause");
     assert!(headline.contains("acknowledged before a quorum"), "{headline}");
@@ -68,7 +68,7 @@ fn the_get_and_the_put_that_it_missed_are_shown_together() {
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_wrong_answer_has_its_request_its_key_and_both_values() {
-    let run = WrongRead::open("<b>lost");
+    let run = WrongRead::open("'<b>lost'");
     let (browser, put, get) = (&run.browser, &run.put, &run.get);
     run.program.bench("--from @trace.jsonl --report @from.html");
     for page in ["report.html", "from.html"] {
@@ -95,7 +95,7 @@ fn a_wrong_answer_has_its_request_its_key_and_both_values() {
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver"]
 fn each_operation_of_the_proof_has_its_number_and_its_whole_bar() {
-    let run = WrongRead::open("");
+    let run = WrongRead::open("''");
     let browser = &run.browser;
     let numbers =
         browser.run("return [...document.querySelectorAll('.operations tbody th')].map((it) => it.textContent)");
@@ -112,4 +112,14 @@ fn each_operation_of_the_proof_has_its_number_and_its_whole_bar() {
     browser.click(".operations tbody tr:last-child .request");
     assert_eq!(browser.text("#panel h2"), format!("Request #{}", run.get["request"]));
     assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn a_get_that_returns_null_is_shown_with_its_put() {
+    let run = WrongRead::open("None");
+    run.assert_both_are_shown();
+    run.browser.click(".event.violation");
+    let facts = run.browser.text("#panel .facts");
+    assert!(facts.contains("returned no string\nright value "), "{facts}");
 }

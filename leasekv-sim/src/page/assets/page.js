@@ -648,7 +648,7 @@
   if (words.crash && !first) {
     showAround(words.clamp(words.crash.time));
     showLane(words.crash.replica, (words.crash.isHang ? code.endOf(words.crash.replica)?.time : null) ?? words.crash.time);
-  } else if (first && when === undefined) {
+  } else if (first && when === undefined && wrongRead?.event !== first) {
     diagram.fit(first.from, first.to);
     if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), { bring: false });
     selection.mark(first.time);

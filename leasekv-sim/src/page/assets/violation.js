@@ -25,9 +25,9 @@ L.violations = (model, hooks) => {
       ["request", `${attempts.put[it] ? "put" : "get"} `, requestLink(attempts.request[it], ids), ` of client ${model.name(attempts.client[it])}`],
       ["key", value(attempts.key[it])]]);
     if (answer === undefined) return rows;
-    // A datagram that was too long for the page is a text.
+    // A datagram that was too long for the page is a text. The trace leaves out a `value` that is no string.
     const datagram = messages.data[answer];
-    const returned = typeof datagram?.value === "string" ? quoted(datagram.value) : L.legible(L.asText(datagram?.value) ?? "no value");
+    const returned = typeof datagram?.value === "string" ? quoted(datagram.value) : L.legible(L.asText(datagram?.value) ?? "no string");
     return [...rows, ["answered by", model.name(messages.from[answer])], typeof datagram === "object" && ["returned", value(returned)],
       missed && ["right value", value(quoted(attempts.value[missed.attempts[0]])), " of put ", requestLink(missed.id, ids)]];
   };
