@@ -23,7 +23,8 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_null_for_an_acknowledged_put_names_that_put_first,
             rival_leaders_come_before_their_early_oks,
             votes_are_not_taken_for_requests_whose_term_is_not_recognised,
-            logs_that_differed_long_ago_are_not_blamed_for_a_stall
+            logs_that_differed_long_ago_are_not_blamed_for_a_stall,
+            logs_that_differ_are_blamed_if_the_follower_refuses_all_later_appends
         ]
     ))
 }
@@ -321,4 +322,16 @@ fn logs_that_differed_long_ago_are_not_blamed_for_a_stall() {
     let output = Student::new(CLASS, &edits).play(&json!({}));
     assert_says(why(&output), &["| if 15 > index"], &["differed"]);
     assert_says(&output, &["may not concern this failure", "the two differed"], &[]);
+}
+
+fn logs_that_differ_are_blamed_if_the_follower_refuses_all_later_appends() {
+    let shifts = "self.log += [self.log[0]] * (index >= 8 and entry['op'] == 'put') + [entry]";
+    let edits = [
+        ("self.log.append(entry)", shifts),
+        ("if index >= len(self.log) or", "if self.log[0] in self.log[1:] or index >= len(self.log) or"),
+        ("len(self.log))\n            self.send_entries(peer)", "len(self.log))"),
+        REDIRECTS_SLOWLY,
+    ];
+    let output = Student::new(CLASS, &edits).play(&json!({}));
+    assert_says(why(&output), &["differed"], &[]);
 }

@@ -204,6 +204,21 @@ fn no_output_overwrites_an_input_or_a_file_that_the_bench_has_not_written() {
     }
 }
 
+/// The outputs' keys are common words, such as `format`, `seed` and `score`.
+#[test]
+fn a_file_is_not_taken_for_an_output_because_of_one_key() {
+    let bench = Bench::new(json!({"requests": 1}));
+    for option in ["--json", "--history", "--trace", "--gradescope"] {
+        run(&bench, &format!("short.json --virtual --seed 3 {option} out"));
+        let output = fs::read(bench.path("out")).unwrap();
+        let first: Value = serde_json::Deserializer::from_slice(&output).into_iter().next().unwrap().unwrap();
+        for key in first.as_object().unwrap().keys() {
+            bench.write("mine.json", &json!({key: "mine"}).to_string());
+            assert!(stderr(&run(&bench, "short.json --virtual --json mine.json")).contains(FOREIGN), "{key}");
+        }
+    }
+}
+
 #[test]
 fn a_refused_command_writes_nothing() {
     let bench = finished_run();

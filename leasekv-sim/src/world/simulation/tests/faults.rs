@@ -67,6 +67,30 @@ fn requests_and_answers_get_lost_between_clients_and_replicas_and_stay_unanswere
 }
 
 #[test]
+fn each_fault_aimed_at_the_leader_happens_or_counts_as_skipped() {
+    for mut event in [
+        json!({"type": "kill_leader"}),
+        json!({"type": "isolate_leader"}),
+        json!({"type": "cut", "from": "leader", "to": "0000"}),
+        json!({"type": "cut", "from": "random", "to": "leader"}),
+        json!({"type": "pause", "replica": "leader", "duration": 1}),
+        json!({"type": "crash", "replica": "leader", "down": 1}),
+        json!({"type": "restart", "replica": "leader", "down": 1}),
+        json!({"type": "wipe", "replica": "leader", "down": 1}),
+    ] {
+        event["time"] = json!(0);
+        for (leader, expected) in [(Id(2), (1, 0)), (Id::UNKNOWN, (0, 1))] {
+            let mut stage = stage(json!({"events": [event]})).ready();
+            stage.elect(leader);
+            stage.advance_to(1.0);
+            let report = stage.report();
+            let counted = (report.timeline.faults.len(), report.observed.skipped_faults.count);
+            assert_eq!(counted, expected, "{event} with the leader {leader}");
+        }
+    }
+}
+
+#[test]
 fn an_isolated_leader_is_alone_and_forgotten() {
     let mut stage = with_leader(json!([{"type": "isolate_leader", "time": 0}]));
     stage.advance_to(1.0);
