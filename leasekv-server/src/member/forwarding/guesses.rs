@@ -2,7 +2,7 @@
 //!
 //! A `SET NX` on a held lock, a pop from an empty list and a limiter's script that denies are writes only by name. A
 //! *guess* is such a write for which the origin asks for a read index instead of a log entry. Once that index is applied,
-//! the origin makes an [attempt](Keyspace::attempt). If that shows that the write does nothing, its reply is linearizable
+//! the origin makes an [attempt](crate::redis::Keyspace::attempt). If the write does nothing, its reply is linearizable
 //! like that of any read. Otherwise the write [moves to the log](super::unsettled). It has had no number in a run until
 //! then, so it still runs once.
 //!
