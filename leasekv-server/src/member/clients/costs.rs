@@ -1,9 +1,9 @@
 //! Estimates how long a request will keep the leader busy, so that connections take turns.
 //!
 //! Requests enter the log in the order of their arrival, and forwarded ones cannot be reordered once they have numbers.
-//! So 3,000 slow `LREM`s in one pipeline would delay all later writes of their member. The driver therefore stops reading
-//! from a connection while the estimates for its unanswered requests add up to [`WINDOW_US`]. Its next requests then
-//! queue behind those that other connections have sent meanwhile.
+//! So 3,000 slow `LREM`s in one pipeline would delay all later writes of their member. The driver therefore runs no more
+//! of a connection's requests while the estimates for its unanswered ones add up to [`WINDOW_US`]. Its next requests
+//! then queue behind those that other connections have sent meanwhile.
 //!
 //! Only requests that need a trial count. The estimate is the recent mean for the same *kind* of request: the command,
 //! its script, and the magnitudes of its length and its keys. So thousands of cheap scripts fit into the window, also on
@@ -27,7 +27,7 @@ pub(crate) const WINDOW_US: Budget = Budget { usual: 100_000, least: 1_000 };
 const UNKNOWN: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 32);
 /// A flush is quick, but needs an entry of its own. One for each of the 16 databases fits into the window.
 const FLUSH: Duration = Duration::from_micros(WINDOW_US.usual as u64 / 16);
-/// A measurement has one part in so many of the mean, so that a preempted trial hardly narrows the window.
+/// A new measurement has the weight 1/`DAMPING` in the moving average, so a preempted trial hardly narrows the window.
 const DAMPING: u32 = 16;
 /// Beyond so many means, all are forgotten.
 const MAX_MEANS: usize = 8_192;
@@ -43,7 +43,7 @@ impl Costs {
         if request.class == Class::Flush {
             return FLUSH;
         }
-        // Compiling takes no longer than the text's size shows.
+        // `SCRIPT LOAD` only compiles, which takes time in proportion to the request's size.
         if request.spec.op == Op::Script {
             return Duration::ZERO;
         }
@@ -78,7 +78,7 @@ fn kind(spec: &Spec, prefixed: &[&[u8]], keyspace: &Keyspace) -> u64 {
         Op::Exec => commands(args)
             .filter(|(spec, args)| spec.class(args).needs_trial())
             .fold(0, |sum, (spec, args)| kind(spec, &args, keyspace).wrapping_add(sum)),
-        // With a count, it can stop at the first elements.
+        // `LREM` with the count 0 scans the whole list. With any other count, it may stop early.
         _ if inner.name == "lrem" => args.get(2).is_some_and(|count| *count == b"0").into(),
         _ => FxBuildHasher.hash_one(args.get(1).filter(|_| inner.is_script(args))),
     };
