@@ -309,6 +309,11 @@ impl Member {
         self.clients.paused.has(connection)
     }
 
+    #[cfg(test)]
+    pub(crate) fn paused_connections(&self) -> impl Iterator<Item = ConnectionId> {
+        self.clients.paused.connections()
+    }
+
     /// Records whether the driver has run out of room for a connection's replies.
     pub(crate) fn set_full(&mut self, connection: ConnectionId, is_full: bool) {
         self.clients.paused.set_full(connection, is_full);

@@ -59,6 +59,10 @@ pub(crate) struct Vigil {
     turns: (Index, u32),
     /// Its own time at which it has last had nothing to sync.
     synced_at: Option<Time>,
+    /// The connections whose reads were paused after its last turn.
+    paused: Vec<u64>,
+    /// Its own time of the last turn that may have resumed a connection's reads. They wait for a leader only from then on.
+    resumed_at: BTreeMap<u64, Time>,
 }
 
 /// Names the first rule that is broken.
@@ -149,11 +153,21 @@ impl Cluster {
         if let Some(what) = self.machines[index].member().and_then(Member::blocked_inconsistency) {
             self.record_violation(format!("at {index}, `{what}` disagrees with the blocked requests"));
         }
+        self.note_paused_reads(index);
         let applied = self.applied(index);
         let turns = &mut self.machines[index].duty.vigil.turns;
         *turns = (applied, if turns.0 == applied { turns.1 + 1 } else { 0 });
         if turns.1 > MAX_TURNS_AWAKE {
             self.record_violation(format!("{index} takes turn after turn, and never sleeps"));
+        }
+    }
+
+    fn note_paused_reads(&mut self, index: usize) {
+        let machine = &mut self.machines[index];
+        if let Some(member) = machine.member() {
+            let (now, paused) = (member.consensus().now(), member.paused_connections().map(|id| id.0).collect());
+            let vigil = &mut machine.duty.vigil;
+            vigil.resumed_at.extend(std::mem::replace(&mut vigil.paused, paused).into_iter().map(|id| (id, now)));
         }
     }
 
@@ -265,7 +279,8 @@ impl Cluster {
         let stats = shared.node.member.stats();
         let timeout = self.options.leader_wait_timeout + Duration::from_millis(ROUNDING_MS);
         let is_held_too_long = |it: &&Connection| {
-            let since = it.client().and_then(|client| client.waiting_since());
+            let resumed_at = self.machines[index].duty.vigil.resumed_at.get(&it.id).copied();
+            let since = it.client().and_then(|client| resumed_at.max(Some(client.waiting_since()?)));
             stats.waiting == 0 && !it.is_blocking() && since.is_some_and(|since| now.since(since) > timeout)
         };
         let excess = first_broken([
