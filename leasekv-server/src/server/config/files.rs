@@ -13,6 +13,26 @@ use std::time::SystemTime;
 
 use rustix::fs::OFlags;
 
+/// Why files cannot be used. `text` may quote a secret, so only `file` is shown outside the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FileError {
+    /// `None` if no single file is known to be the cause.
+    pub file: Option<PathBuf>,
+    pub text: String,
+}
+
+impl From<String> for FileError {
+    fn from(text: String) -> FileError {
+        FileError { file: None, text }
+    }
+}
+
+impl From<FileError> for String {
+    fn from(error: FileError) -> String {
+        error.text
+    }
+}
+
 /// Where the parsers of passwords, users and certificates get a file from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Source<'a> {
@@ -79,9 +99,11 @@ impl FileContents {
 
     /// Returns the copies as a [`Source`] for the parsers. Fails if any path was not a regular file, such as a pipe, a
     /// device or a directory.
-    pub(crate) fn source(&self) -> Result<Source<'_>, String> {
+    pub(crate) fn source(&self) -> Result<Source<'_>, FileError> {
         match self.0.iter().find(|(_, found)| **found == ReadResult::NotRegular) {
-            Some((path, _)) => Err(format!("{path:?} is not a regular file")),
+            Some((path, _)) => {
+                Err(FileError { file: Some(path.clone()), text: format!("{path:?} is not a regular file") })
+            }
             None => Ok(Source::Memory(self)),
         }
     }

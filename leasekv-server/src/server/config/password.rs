@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use subtle::ConstantTimeEq;
 
 use super::fatal::Fatal;
-use super::files::Source;
+use super::files::{FileError, Source};
 use crate::redaction::shown_password_file;
 use leasekv::text;
 
@@ -137,17 +137,19 @@ impl Password {
 
     /// Reloads the password files. A password that came from an environment variable keeps its value. Returns `None` if
     /// neither password came from a file.
-    pub(crate) fn read_again(&self, source: Source<'_>) -> Result<Option<Password>, String> {
+    pub(crate) fn read_again(&self, source: Source<'_>) -> Result<Option<Password>, FileError> {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
         }
         if self.is_shared {
             let file = self.file.as_deref();
-            return Ok(Password::shared_with(&standalone_passwords(source, file, None)?, file));
+            return Ok(Password::shared_with(&standalone_passwords(source, file, None).map_err(String::from)?, file));
         }
-        let first = Password::read(source, self.file.as_deref(), Some(self.text.clone().into()))?;
+        let first = Password::read(source, self.file.as_deref(), Some(self.text.clone().into()));
+        let first = first.map_err(|text| FileError { file: self.file.clone(), text: text.into() })?;
         let second = |_: &str| self.second.clone().map(OsString::from);
-        Ok(Password::with_second(first, source, self.second_file.as_deref(), second)?)
+        Password::with_second(first, source, self.second_file.as_deref(), second)
+            .map_err(|text| FileError { file: self.second_file.clone(), text: text.into() })
     }
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {

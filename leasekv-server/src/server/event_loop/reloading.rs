@@ -32,7 +32,7 @@ use super::config_file::{Changes, ConfigFile};
 use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::rights::Users;
-use crate::server::config::files::{FileContents, FileId};
+use crate::server::config::files::{FileContents, FileError, FileId};
 use crate::server::config::password::{Password, standalone_passwords};
 use crate::server::config::settings::Settings;
 use crate::server::config::users::UsersFile;
@@ -83,8 +83,8 @@ pub(super) enum Contents {
     Config(Changes),
 }
 
-/// The parsed contents of a group, or an error message. The contents are `None` if the settings name no such files.
-type Outcome = Result<Option<Contents>, String>;
+/// The parsed contents of a group, or an error. The contents are `None` if the settings name no such files.
+type Outcome = Result<Option<Contents>, FileError>;
 
 /// The cause of a reload. Its `Display` text is the prefix of the reload's log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,27 +136,16 @@ impl Group {
         }
     }
 
-    /// Returns the names of the files that the error message `problem` mentions, or of all files in the group if it
-    /// mentions none. Only these names are shown outside the log, because the message itself may quote a secret.
-    fn affected_files(&self, problem: &str, settings: &Settings) -> String {
-        let mut names = Vec::from_iter(self.files(settings).iter().map(|file| printable(&file.to_string_lossy())));
-        // Match the character after the name too, because one path may be a prefix of another.
-        let is_named = |name: &String| [':', '"'].iter().any(|end| problem.contains(&format!("{name}{end}")));
-        if names.iter().any(is_named) {
-            names.retain(is_named);
-        }
-        names.join(" or ")
-    }
-
     fn parse(&self, raw_files: &FileContents, settings: &Settings) -> Outcome {
         let source = raw_files.source()?;
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
             (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read_from(source, files)?))),
             (Group::Passwords, _, Some(password), _) => Ok(password.read_again(source)?.map(Contents::Passwords)),
             (Group::StandalonePasswords, .., Some(file)) => {
-                Ok(Some(Contents::StandalonePasswords(standalone_passwords(source, Some(file), None)?)))
+                let passwords = standalone_passwords(source, Some(file), None).map_err(String::from)?;
+                Ok(Some(Contents::StandalonePasswords(passwords)))
             }
-            (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(source, file)?))),
+            (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(source, file).map_err(String::from)?))),
             (Group::Config(file), ..) => Ok(Some(Contents::Config(file.read(source)?))),
             _ => Ok(None),
         }
@@ -207,7 +196,7 @@ pub(super) struct Reloader {
     abandoned: Vec<JoinHandle<ReadResult>>,
     history: ReadHistory,
     /// Why the contents in `history.tried` were rejected. `None` if they were accepted.
-    refusal: Option<String>,
+    refusal: Option<FileError>,
     /// Why the latest read is overdue, if it is: it has timed out, or its thread could not be started.
     overdue_reason: Option<String>,
 }
@@ -240,10 +229,9 @@ impl Reloader {
 
     /// The names of the affected files, if the last reload has failed or a read hangs.
     fn failed_files(&self, settings: &Settings) -> Option<String> {
-        self.overdue_reason
-            .as_ref()
-            .or(self.refusal.as_ref())
-            .map(|problem| self.group.affected_files(problem, settings))
+        let cause = if self.overdue_reason.is_some() { None } else { self.refusal.as_ref()?.file.as_ref() };
+        let files = cause.map_or_else(|| self.group.files(settings), |file| vec![file]);
+        Some(Vec::from_iter(files.iter().map(|file| printable(&file.to_string_lossy()))).join(" or "))
     }
 
     /// Whether this reloader has refused TLS files that are well-formed, and that a restart may therefore load.
@@ -264,7 +252,7 @@ impl Reloader {
     pub(super) fn advance(
         &mut self,
         settings: &mut Settings,
-        apply: impl FnOnce(Reload, &mut Settings) -> Result<(), String>,
+        apply: impl FnOnce(Reload, &mut Settings) -> Result<(), FileError>,
     ) {
         if let Some(reader) = self.reader.take_if(|it| it.is_finished()) {
             (self.deadline, self.overdue_reason) = (None, None);
@@ -326,7 +314,7 @@ impl Reloader {
     fn finish_read(
         &mut self,
         ReadResult { raw_files, outcome, users_file }: ReadResult,
-        apply: impl FnOnce(Reload) -> Result<(), String>,
+        apply: impl FnOnce(Reload) -> Result<(), FileError>,
     ) {
         let is_first = self.history.last.replace(Arc::clone(&raw_files)).is_none();
         // The first check may find something other than a regular file, such as a pipe, which was read at startup and
@@ -343,19 +331,22 @@ impl Reloader {
         let Some(outcome) = outcome else { return };
         let (trigger, earlier, is_valid) = (self.trigger, self.refusal.take(), outcome.is_ok());
         let skips_if_unchanged = trigger == Trigger::Change && earlier.is_none();
-        let apply = |contents| match contents {
+        let apply = |contents| {
+            match contents {
             Contents::Users(file) if is_cut_short => Err(format!(
                 "--users-file {}: it has lost its final newline, so it may be cut short. Complete it, or end it with a newline",
                 printable(&file.path.to_string_lossy())
-            )),
+            )
+            .into()),
             _ => apply(Reload { contents, trigger, skips_if_unchanged }),
+        }
         };
         self.refusal = outcome.and_then(|contents| contents.map_or(Ok(()), apply)).err();
         let is_retry = trigger == Trigger::Change && self.history.tried.as_ref() == Some(&raw_files);
         if let Some(problem) = &self.refusal
             && !(is_retry && self.refusal == earlier)
         {
-            self.warn(problem);
+            self.warn(&problem.text);
         }
         (self.history.tried, self.history.may_be_accepted_later) =
             (Some(raw_files), is_valid && self.refusal.is_some());
@@ -392,7 +383,7 @@ impl Reload {
         settings: &mut Settings,
         tls: Option<&Tls>,
         usage: Option<&Usage<'_>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), FileError> {
         let Reload { contents, trigger, skips_if_unchanged } = self;
         let note_passwords = |port: &str, old: &[Password], new: &[Password]| {
             let [before, after] = [old, new].map(|all| Vec::from_iter(all.iter().flat_map(Password::accepted)));
@@ -599,7 +590,7 @@ mod tests {
     }
 
     /// Lets a watching reloader read once, without its pause. Returns the number of users that it has passed on.
-    fn search(reloader: &mut Reloader, applied: Result<(), String>, after_reading: impl FnOnce()) -> Option<usize> {
+    fn search(reloader: &mut Reloader, applied: Result<(), FileError>, after_reading: impl FnOnce()) -> Option<usize> {
         reloader.watch_at = Some(system::now());
         advance(reloader);
         await_end(reloader.reader.as_ref().expect("it has begun"));
@@ -672,7 +663,7 @@ mod tests {
         std::fs::write(&file, "user default off").expect("a file");
         let mut reloader = Reloader::new(Group::Users(file.path().to_owned()));
         let steps = [false, false, false, true, true].map(|is_accepted| {
-            let applied = if is_accepted { Ok(()) } else { Err("not yet".to_owned()) };
+            let applied = if is_accepted { Ok(()) } else { Err("not yet".to_owned().into()) };
             (search(&mut reloader, applied, || ()).is_some(), failed_files(&reloader).is_some())
         });
         assert_eq!(steps, [(false, false), (true, true), (true, true), (true, false), (false, false)]);
@@ -692,15 +683,16 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_names_the_files_in_its_problem_or_else_all_of_its_group() {
-        let settings = Settings::with("--tls-cert /tls --tls-key /tls.key --tls-ca /ca", None);
-        for (problem, files) in [
-            ("/tls: there is no certificate in it", "/tls"),
-            ("/tls.key: there is no private key in it", "/tls.key"),
-            ("\"/ca\" is not a regular file", "/ca"),
-            ("reading the files has not finished within 5s", "/tls or /tls.key or /ca"),
-        ] {
-            assert_eq!(Group::Tls.affected_files(problem, &settings), files, "{problem}");
+    fn a_failure_names_the_file_that_has_caused_it() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [first, second] = ["password", "password.2"].map(|name| directory.path().join(name).display().to_string());
+        for (group, damaged) in [(Group::Passwords, &first), (Group::Passwords, &second), (Group::Tls, &second)] {
+            [&first, &second].iter().for_each(|path| std::fs::write(path, path).expect("a file"));
+            let options = format!("--password-file {first} --second-password-file {second}");
+            let settings = Settings::with(&format!("{options} --tls-cert {second} --tls-key {first}"), None);
+            std::fs::write(damaged, "x".repeat(513)).expect("a file");
+            let refusal = group.parse(&FileContents::read(group.files(&settings), u64::MAX), &settings).err();
+            assert_eq!(Reloader { refusal, ..Reloader::new(group) }.failed_files(&settings).as_ref(), Some(damaged));
         }
     }
 
@@ -719,7 +711,8 @@ mod tests {
         let settings = Settings::with(&options, None);
         let groups = [Group::Tls, Group::Passwords, Group::StandalonePasswords, Group::Users("a\nb".into())];
         let expected = ["", &format!("{first} or {second}"), &standalone, "a\u{fffd}b"];
-        assert_eq!(groups.map(|group| group.affected_files("", &settings)), expected);
+        let overdue = |group| Reloader { overdue_reason: Some(String::new()), ..Reloader::new(group) };
+        assert_eq!(groups.map(|group| overdue(group).failed_files(&settings).expect("it has failed")), expected);
     }
 
     #[test]
@@ -730,7 +723,7 @@ mod tests {
         for (text, applied, has_failed) in [
             ("nonsense", Ok(()), true),
             ("user default off", Ok(()), false),
-            ("user default off", Err("it is refused".to_owned()), true),
+            ("user default off", Err("it is refused".to_owned().into()), true),
         ] {
             std::fs::write(&file, text).expect("a file");
             reloader.request();

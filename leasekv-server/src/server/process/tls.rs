@@ -30,7 +30,7 @@ use super::expiry;
 use super::node::Node;
 use super::stream::Stream;
 use super::system::TcpStream;
-use crate::server::config::files::Source;
+use crate::server::config::files::{FileError, Source};
 use crate::server::config::settings::TlsFiles;
 use leasekv::text;
 
@@ -139,7 +139,7 @@ impl OwnCertificate {
     /// Rejects a flaw that the present files lack, such as a missing name or an incomplete CA rotation. The peers probably
     /// have the same CA file, and would find the same flaw. Open links are not affected, so the mistake would stay hidden
     /// until the next restart or network fault.
-    fn check_successor_of(&self, present: &OwnCertificate, address: &str) -> Result<(), String> {
+    fn check_successor_of(&self, present: &OwnCertificate, address: &str) -> Result<(), FileError> {
         let accepted = present.flaws(address);
         // Such files are not worth keeping. Also, verification stops at that flaw, so their other flaws are unknown.
         if accepted.iter().any(Flaw::is_certain) {
@@ -147,7 +147,7 @@ impl OwnCertificate {
         }
         match self.flaws(address).iter().find(|flaw| !accepted.contains(flaw)) {
             Some(flaw @ Flaw::Issuer) => {
-                Err(format!("{}. First add its authority to that file on all members", self.refusal(flaw)))
+                Err(self.refusal(format_args!("{flaw}. First add its authority to that file on all members")))
             }
             Some(flaw) => Err(self.refusal(flaw)),
             None => Ok(()),
@@ -184,17 +184,17 @@ impl OwnCertificate {
 
     /// Returns an error for the first flaw for which `is_fatal` is true. If no flaw is fatal, logs all flaws as
     /// warnings.
-    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
+    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), FileError> {
         let flaws = self.flaws(address);
         if let Some(flaw) = flaws.iter().find(|flaw| is_fatal(flaw)) {
             return Err(self.refusal(flaw));
         }
-        flaws.iter().for_each(|flaw| warn!("{}", self.refusal(flaw)));
+        flaws.iter().for_each(|flaw| warn!("{}", self.refusal(flaw).text));
         Ok(())
     }
 
     /// The message that reports a flaw to the operator.
-    fn refusal(&self, flaw: &Flaw) -> String {
+    fn refusal(&self, flaw: impl std::fmt::Display) -> FileError {
         file_error(&self.path, format!("other members would refuse this certificate: {flaw}"))
     }
 }
@@ -257,15 +257,15 @@ impl Tls {
     ///
     /// An error message with the file that cannot be used.
     pub(crate) fn read(files: &TlsFiles) -> Result<Tls, String> {
-        Tls::read_from(Source::Disk, files)
+        Ok(Tls::read_from(Source::Disk, files)?)
     }
 
-    pub(crate) fn read_from(source: Source<'_>, files: &TlsFiles) -> Result<Tls, String> {
+    pub(crate) fn read_from(source: Source<'_>, files: &TlsFiles) -> Result<Tls, FileError> {
         Ok(Tls(Arc::new(Mutex::new(Configs::read(source, files)?))))
     }
 
     /// Rejects a `new` certificate that is not valid yet, unless the present one has already expired.
-    pub(crate) fn check_not_premature(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
+    pub(crate) fn check_not_premature(&self, new: &Tls, files: &TlsFiles) -> Result<(), FileError> {
         let is_in_future = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
         match is_in_future(expiry::valid_from(&new.configs().contents[0])) && is_in_future(self.expires_at()) {
             true => Err(file_error(
@@ -279,7 +279,7 @@ impl Tls {
     /// Checks the certificates in `new`, and starts using them for new connections. This is the part of a reload that
     /// does no I/O. `new` must not be a clone of this handle: both handles are locked at once, so that would deadlock.
     #[expect(clippy::needless_pass_by_value, reason = "`new` is left with the previous certificates")]
-    pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), String> {
+    pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), FileError> {
         let mut new = new.configs();
         if let Some(usage) = usage {
             if usage.has_peers
@@ -307,7 +307,7 @@ impl Tls {
     /// If the server needs other members, and they would certainly refuse the certificate.
     pub(crate) fn check_member(&self, usage: &Usage<'_>) -> Result<(), String> {
         let is_fatal = |flaw: &Flaw| usage.needs_peers && flaw.is_certain();
-        self.configs().check(usage.address, is_fatal)
+        Ok(self.configs().check(usage.address, is_fatal)?)
     }
 
     /// Checks the certificate of a server that is about to join a cluster. The members will connect to that server at
@@ -318,7 +318,7 @@ impl Tls {
     /// If the members would refuse the certificate.
     pub(crate) fn check_joiner(&self, address: &str) -> Result<(), String> {
         let is_fatal = |flaw: &Flaw| flaw.is_certain() || matches!(flaw, Flaw::Name(_));
-        self.configs().check(address, is_fatal)
+        Ok(self.configs().check(address, is_fatal)?)
     }
 
     /// When the certificate in use or one of its issuers expires, in seconds since 1970.
@@ -375,12 +375,12 @@ fn accept_with(config: Arc<ServerConfig>, socket: TcpStream) -> Result<Stream, r
 }
 
 impl Configs {
-    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
+    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), FileError> {
         let own = self.own.as_ref();
         own.map_or(Ok(()), |own| own.check(address, is_fatal))
     }
 
-    fn read(source: Source<'_>, files: &TlsFiles) -> Result<Configs, String> {
+    fn read(source: Source<'_>, files: &TlsFiles) -> Result<Configs, FileError> {
         let provider = provider();
         let own = certificates(source, &files.certificates)?;
         let key = private_key(source, &files.key)?;
@@ -516,7 +516,7 @@ pub(crate) fn foreign_config(
         return Ok(Arc::new(config.with_no_client_auth()));
     };
     let config = config.with_client_auth_cert(certificates(Source::Disk, chain)?, private_key(Source::Disk, key)?);
-    config.map(Arc::new).map_err(|error| file_error(chain, describe(&error)))
+    config.map(Arc::new).map_err(|error| file_error(chain, describe(&error)).text)
 }
 
 /// A certificate verifier that accepts:
@@ -591,7 +591,7 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
 const EXPECTED_FORMAT: &str = "It must be in PEM format, and saved as UTF-8";
 
 /// Reads a PEM file.
-fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
+fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, FileError> {
     let bytes = source.read(path).map_err(|error| file_error(path, error))?;
     // Recognize a binary DER file by its start: a SEQUENCE tag, followed by a length of one or two bytes.
     if matches!(bytes[..], [0x30, 0x81 | 0x82, ..]) {
@@ -604,7 +604,7 @@ fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
     Ok(text::strip_bom(&bytes).to_vec())
 }
 
-fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     let bytes = read(source, path)?;
     let has = |line: &str| String::from_utf8_lossy(&bytes).contains(line);
     if has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED") {
@@ -625,7 +625,7 @@ fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>
     Ok(key)
 }
 
-fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let bytes = read(source, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let found = found.map_err(|error| file_error(path, error))?;
@@ -635,7 +635,7 @@ fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'s
     }
 }
 
-fn authorities(source: Source<'_>, path: &Path) -> Result<RootCertStore, String> {
+fn authorities(source: Source<'_>, path: &Path) -> Result<RootCertStore, FileError> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(source, path)? {
         store.add(certificate).map_err(|error| file_error(path, error))?;
@@ -695,8 +695,8 @@ pub(crate) fn describe_handshake(error: &rustls::Error) -> String {
 }
 
 /// Formats an error message that begins with the file's path.
-fn file_error(path: &Path, error: impl std::fmt::Display) -> String {
-    format!("{}: {error}", path.display())
+fn file_error(path: &Path, error: impl std::fmt::Display) -> FileError {
+    FileError { file: Some(path.to_owned()), text: format!("{}: {error}", path.display()) }
 }
 
 #[cfg(test)]
@@ -799,7 +799,7 @@ mod tests {
         for (row, (present, new, refusal)) in rows.into_iter().enumerate() {
             let error = issued(&own, &[&own], present).adopt(issued(&own, &[&own], new), Some(&WITH_STANDBY)).err();
             assert_eq!(error.is_some(), refusal.is_some(), "row {row}: {error:?}");
-            assert!(error.unwrap_or_default().contains(refusal.unwrap_or_default()), "row {row}");
+            assert!(error.map(String::from).unwrap_or_default().contains(refusal.unwrap_or_default()), "row {row}");
         }
     }
 
