@@ -16,6 +16,7 @@ use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 use crate::server::session::Shared;
+use crate::server::session::client_budget::SHORT_BYTES;
 use crate::server::session::commands::tracking;
 use crate::server::session::connections::{Connection, Connections, Remote};
 use leasekv::consensus::Time;
@@ -120,7 +121,7 @@ pub(super) fn disconnect_stalled(polled_at: Time, shared: &mut Shared) {
     disconnect_largest(if is_short { usize::MAX } else { 0 }, shared, |it| {
         let bytes = it.begun_bytes();
         let has_stopped = it.client().is_some() && intake::is_silent(it, LOW_MEMORY_STALL_TIMEOUT, polled_at);
-        if has_stopped && bytes > intake::SHORT_BYTES { bytes } else { 0 }
+        if has_stopped && bytes > SHORT_BYTES { bytes } else { 0 }
     });
 }
 

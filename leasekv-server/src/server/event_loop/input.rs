@@ -351,12 +351,13 @@ impl Input {
 /// - The server must notice if a blocked client disconnects. But the end of the stream becomes visible only after all
 ///   earlier bytes have been read.
 /// - A client that [waits for its turn](Client::has_full_window) may have sent a pipeline and closed. The first reply
-///   then causes a reset, at which its kernel drops the requests that are still unsent.
+///   then causes a reset, at which its kernel drops the requests that are still unsent. Such clients leave half of the
+///   budget to others, whose long requests would otherwise wait, and whose subscriptions would be refused.
 fn must_read_ahead(connection: &Connection, shared: &Shared) -> bool {
     let awaits_turn = || {
         connection.client().is_some_and(Client::has_full_window)
             && connection.input.len() < MAX_AHEAD_OF_TURN
-            && intake::unused_budget(shared) >= READ_BYTES.get()
+            && shared.connections.buffer_usage.requests + READ_BYTES.get() <= shared.request_budget() / 2
     };
     !connection.is_drained && (is_blocked(connection, &shared.node) || awaits_turn())
 }

@@ -14,11 +14,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::server::session::Shared;
+use crate::server::session::client_budget::SHORT_BYTES;
 use crate::server::session::connections::{Connection, Connections, Remote};
 use leasekv::consensus::Time;
 
-/// A request of this length is read whatever the budget has left.
-pub(super) const SHORT_BYTES: usize = 4 << 10;
 const FINISHING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The clients that the budget has no room for, by the IDs of their connections.
@@ -35,7 +34,7 @@ fn grant(begun: usize, left: usize) -> Option<usize> {
     (bytes > 0).then_some(bytes)
 }
 
-pub(super) fn unused_budget(shared: &Shared) -> usize {
+fn unused_budget(shared: &Shared) -> usize {
     shared.request_budget().saturating_sub(shared.connections.buffer_usage.requests)
 }
 

@@ -10,7 +10,7 @@
 //! | incomplete requests and transactions | the event loop's `intake` | the client waits, but one at a time may finish |
 //! | replies | `admission`, and the member's `paused` | requests with long replies wait |
 //! | published messages, invalidations, `MONITOR` | `commands::channels::PushBudget` | receivers above an equal share are closed |
-//! | subscriptions | `commands::channels` | a new one gets `OOM` |
+//! | subscriptions | `commands::channels` | a new one gets `OOM`, unless the client has few |
 //! | blocked requests with many keys | `admission` | a new one gets `OOM` |
 //! | tracked keys | the member's `tracking` | the oldest are invalidated |
 //! | unsent bytes in the kernel | `TCP_NOTSENT_LOWAT` | they stay in the server, and count as replies |
@@ -24,6 +24,8 @@ use crate::member::may_wait;
 use crate::redis::Spec;
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 
+/// A client may hold a request or subscriptions of this size, whatever the budget has left. `--max-clients` bounds the sum.
+pub(crate) const SHORT_BYTES: usize = 4 << 10;
 /// The member's memory for each key of a blocked request, as measured.
 const WAITER_KEY_BYTES: usize = 320;
 /// A blocked request with this many arguments is never refused. `--max-clients` bounds the memory of all such requests.

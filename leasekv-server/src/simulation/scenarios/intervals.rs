@@ -55,6 +55,20 @@ fn connections(world: &World) -> usize {
 }
 
 #[test]
+fn a_client_gets_a_few_subscriptions_while_others_fill_the_buffers() {
+    let mut world = single_server(|cluster| cluster.limits.buffer_bytes = Some(20_400));
+    // A subscription counts 204 bytes, so 100 fit into the buffers, and 20 into 4 kB.
+    let lines = |count| (0..count).map(|number| format!("SUBSCRIBE c{number:03}"));
+    let _hoarder = send_unread(&mut world, &Vec::from_iter(lines(90)).join("\r\n"));
+    let client = world.connect_standalone(0);
+    lines(20).for_each(|line| world.send(client, &line));
+    world.run_for(SECOND);
+    let replies = world.replies(client);
+    assert!(replies.len() == 20 && replies.iter().all(|it| it.starts_with("*3")), "{replies:?}");
+    assert_eq!(connections(&world), 1, "the client that holds the most is closed");
+}
+
+#[test]
 fn a_client_that_reads_nothing_is_closed_after_a_minute_or_after_five_seconds_if_memory_is_short() {
     for (buffer_bytes, seconds) in [(None, 60), (Some(50_000), 5)] {
         let mut world = single_server(|cluster| cluster.limits.buffer_bytes = buffer_bytes);

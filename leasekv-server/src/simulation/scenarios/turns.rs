@@ -38,6 +38,13 @@ fn wait(world: &mut World, client: ConnectionId, line: &str) -> Duration {
     world.cluster.now - began
 }
 
+/// The longest input that waits at the member of a new `client`.
+fn most_buffered(world: &mut World, client: ConnectionId) -> usize {
+    wait(world, client, "CLIENT LIST");
+    let list = world.replies(client).remove(0);
+    list.split(' ').filter_map(|field| field.strip_prefix("qbuf=")?.parse().ok()).max().expect("it lists itself")
+}
+
 #[test]
 fn a_request_waits_for_one_script_of_the_clients_at_other_members_or_ports() {
     let connect = |world: &mut World, members: [usize; 3], place: usize| match members.get(place) {
@@ -107,10 +114,23 @@ fn a_pipeline_that_waits_for_its_turn_is_read_so_that_a_reset_cannot_drop_it() {
     let slow = request(&["EVAL", "for i = 1, 5000 do end", "0", &"x".repeat(2_000)]);
     world.send_all(hog, &vec![slow; 500]);
     world.run_for(SECOND);
-    wait(&mut world, other, "CLIENT LIST");
-    let list = world.replies(other).remove(0);
-    let buffered = list.split(' ').filter_map(|field| field.strip_prefix("qbuf=")?.parse::<usize>().ok()).max();
-    assert!(buffered > Some(400 * 2_000) && world.replies(hog).len() < 100, "{list}");
+    let buffered = most_buffered(&mut world, other);
+    assert!(buffered > 400 * 2_000 && world.replies(hog).len() < 100, "{buffered}");
+}
+
+#[test]
+fn pipelines_that_wait_for_their_turn_leave_half_of_the_budget_for_requests_to_others() {
+    let mut world =
+        World::new(1, &Plan { has_scripts: true, ticks_us: &[5_000], has_faults: false, ..Plan::default() });
+    // Requests get half of this.
+    world.cluster.limits.buffer_bytes = Some(8 << 20);
+    world.settle_down();
+    let [hog, other] = [(); 2].map(|()| world.connect_standalone(0));
+    let slow = request(&["EVAL", "for i = 1, 5000 do end", "0", &"x".repeat(2_000)]);
+    world.send_all(hog, &vec![slow; 2_500]);
+    world.run_for(3 * SECOND);
+    let buffered = most_buffered(&mut world, other);
+    assert!((1 << 20..=2 << 20).contains(&buffered), "{buffered}");
 }
 
 #[test]

@@ -20,6 +20,7 @@ use crate::redis::{Error, Protocol, Reply, Spec};
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::leave;
+use crate::server::session::client_budget::SHORT_BYTES;
 use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
 use crate::server::session::shared::Shared;
 use leasekv::id::Id;
@@ -90,7 +91,8 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
         let usage = shared.connections.buffer_usage;
         let total = usage.requests.saturating_sub(*counted_bytes) + *bytes + added;
         // Subscriptions never drain, so they leave a quarter to incomplete requests.
-        if added > 0 && total > limit.min(shared.budget.for_requests(usage) / 4 * 3) {
+        let room = limit.min(shared.budget.for_requests(usage) / 4 * 3);
+        if added > 0 && *bytes + added > SHORT_BYTES && total > room {
             return Err(Error::constant("OOM the server has no memory left for more subscriptions"));
         }
         for name in names {
