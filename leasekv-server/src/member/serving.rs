@@ -345,10 +345,12 @@ impl Member {
     pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let args = unpack_own(&args);
-            if request.is_write() && self.clients.path(&request).0 == RequestPath::Forwarded {
-                self.forwarding.origin.note_popping(self.core.keyspace().key_ids(request.spec, &args));
-            }
+            let (spec, path) = (request.spec, self.clients.path(&request).0);
+            let is_forwarded_pop = request.is_write() && path == RequestPath::Forwarded;
             self.serve(Submitted { arrived_at: self.core.now(), ..request }, &args);
+            if is_forwarded_pop {
+                self.forwarding.origin.note_popping(self.core.keyspace().key_ids(spec, &args));
+            }
         }
     }
 

@@ -14,11 +14,15 @@
 //!   because a limiter allows most users while it denies an attacker.
 //! - Neither is a guess while an earlier write at this member may change one of its keys. A client that releases a lock
 //!   on one connection and takes it on another relies on that order.
+//! - A guess moves to the log ahead of a later write at this member that may change one of its keys. Otherwise a poll of
+//!   an empty list could take a job that was pushed afterwards, when the worker may have given up.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 
+use crate::member::clients::ConnectionId;
 use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;
@@ -63,6 +67,8 @@ pub(super) struct Guesses {
     last_flush: Option<u64>,
     /// The writes below this serial number have been [noted](Self::note_pending).
     pub noted_below: u64,
+    /// The connections of the unanswered guesses, by the hash of each key and the serial number.
+    waiting: BTreeMap<(u64, u64), ConnectionId>,
 }
 
 /// The hashes of the script of an `EVAL` or `EVALSHA`, and of that with its first key. `None` for any other request.
@@ -72,8 +78,21 @@ fn script_hashes(spec: &Spec, prefixed: &[&[u8]]) -> Option<[u64; 2]> {
     Some([script, FxBuildHasher.hash_one((script, database, spec.keys(args).next()))])
 }
 
-fn slot(key: &[u8]) -> usize {
-    FxBuildHasher.hash_one(key) as usize % KEY_SLOTS
+fn key_hashes<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = u64> {
+    spec.keys(split_prefix(prefixed).1).map(|key| FxBuildHasher.hash_one(key))
+}
+
+/// Visits the hash of each key that a write may change, and `None` for a flush.
+fn for_each_change(spec: &Spec, prefixed: &[&[u8]], visit: &mut impl FnMut(Option<u64>)) {
+    let args = split_prefix(prefixed).1;
+    if spec.op == Op::Exec {
+        let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
+        return writes.for_each(|(spec, args)| for_each_change(spec, &args, visit));
+    }
+    if spec.class(args) == Class::Flush {
+        visit(None);
+    }
+    key_hashes(spec, prefixed).for_each(|hash| visit(Some(hash)));
 }
 
 impl Guesses {
@@ -121,22 +140,47 @@ impl Guesses {
     }
 
     /// Records the keys of a pending write that is expected to change them.
-    pub(super) fn note_pending(&mut self, serial: u64, spec: &Spec, prefixed: &[&[u8]]) {
-        let args = split_prefix(prefixed).1;
-        if spec.op == Op::Exec {
-            let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
-            return writes.for_each(|(spec, args)| self.note_pending(serial, spec, &args));
-        }
-        if spec.class(args) == Class::Flush {
-            self.last_flush = Some(serial);
-        }
+    pub(super) fn note_pending(&mut self, serial: u64, spec: &Spec, args: &[&[u8]]) {
         self.last_changes.resize(KEY_SLOTS, None);
-        spec.keys(args).for_each(|key| self.last_changes[slot(key)] = Some(serial));
+        for_each_change(spec, args, &mut |hash| match hash {
+            Some(hash) => self.last_changes[hash as usize % KEY_SLOTS] = Some(serial),
+            None => self.last_flush = Some(serial),
+        });
     }
 
     /// Whether a [noted](Self::note_pending) write, from the serial number `oldest` on, may change a request's keys.
     pub(super) fn has_pending_change(&self, oldest: u64, spec: &Spec, args: &[&[u8]]) -> bool {
-        let last_changes = spec.keys(split_prefix(args).1).map(|key| *self.last_changes.get(slot(key))?);
+        let last_changes = key_hashes(spec, args).map(|hash| *self.last_changes.get(hash as usize % KEY_SLOTS)?);
         last_changes.chain([self.last_flush]).any(|serial| serial >= Some(oldest)) && !guesses_always()
+    }
+
+    /// Records a guess, until it is [answered or has moved](Self::remove_waiting).
+    pub(super) fn add_waiting(&mut self, serial: u64, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+        self.waiting.extend(key_hashes(spec, args).map(|hash| ((hash, serial), connection)));
+    }
+
+    pub(super) fn remove_waiting(&mut self, serial: u64, spec: &Spec, args: &[&[u8]]) {
+        key_hashes(spec, args).for_each(|hash| _ = self.waiting.remove(&(hash, serial)));
+    }
+
+    pub(super) fn forget(&mut self, is_closed: impl Fn(&ConnectionId) -> bool) {
+        self.waiting.retain(|_, connection| !is_closed(connection));
+    }
+
+    pub(super) fn is_any_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Visits the connection and the serial number of each guess whose keys a new write may change. They must move.
+    #[inline]
+    pub(super) fn take_affected(&mut self, spec: &Spec, args: &[&[u8]], mut visit: impl FnMut(ConnectionId, u64)) {
+        if self.is_any_waiting() && !guesses_always() {
+            for_each_change(spec, args, &mut |hash| {
+                let affected = (hash.unwrap_or(0), 0)..=(hash.unwrap_or(u64::MAX), u64::MAX);
+                self.waiting
+                    .extract_if(affected, |_, _| true)
+                    .for_each(|((_, serial), connection)| visit(connection, serial));
+            });
+        }
     }
 }

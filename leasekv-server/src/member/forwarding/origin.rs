@@ -84,6 +84,8 @@ struct Pending {
     role: Role,
     /// Whether this is a write that was not expected to do nothing.
     may_change: bool,
+    /// Whether this is a write that waits outside the log.
+    is_guess: bool,
     /// The request's number among all requests of this process, in the order of their arrival.
     serial: u64,
     /// Whether the request was sent in the current run. Only assertions use this, to check the run's counts.
@@ -109,7 +111,7 @@ impl Pending {
     /// Whether a request outside the log may be deferred or given up.
     #[inline]
     fn is_attempt(&self) -> bool {
-        self.request.class.is_expensive() || self.role == Role::Write
+        self.request.class.is_expensive() || self.is_guess
     }
 
     #[inline]
@@ -236,10 +238,10 @@ impl Origin {
         !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
     }
 
-    /// Call this right before adding a woken pop, with the pop's keys. Later reads of these keys then run after the
+    /// Call this right after adding a woken pop, with the pop's keys. Later reads of these keys then run after the
     /// pop.
     pub(crate) fn note_popping(&mut self, keys: impl Iterator<Item = KeyId>) {
-        self.popping.extend(keys.map(|key| (key, self.next_serial)));
+        self.popping.extend(keys.map(|key| (key, self.next_serial - 1)));
     }
 
     /// Adds a client's request to `queue` or `reads`.
@@ -254,6 +256,9 @@ impl Origin {
             || request.follows_consumer_creation()
             || self.awaits_pop(&request, args, keyspace)
             || request.spec.may_block() && self.unsettled.has(connection) && may_wait(request.spec, args);
+        if may_change {
+            self.guesses.take_affected(request.spec, args, |other, serial| self.unsettled.begin_move(other, serial));
+        }
         if needs_log_position {
             if self.unsettled.has(connection) && !clients.awaits_position(connection) {
                 self.unsettled.begin_move(connection, self.next_serial);
@@ -271,9 +276,13 @@ impl Origin {
         {
             self.unresolved_xreads.push_back((self.next_serial, None));
         }
-        let pending = self.new_pending(request, packed, role, may_change);
+        let mut pending = self.new_pending(request, packed, role, may_change);
         if runs_at_log_position {
             return self.queue.push_back(pending);
+        }
+        if role == Role::Write {
+            pending.is_guess = true;
+            self.guesses.add_waiting(pending.serial, connection, pending.request.spec, args);
         }
         pending.is_attempt().then(|| self.unsettled.add(connection, pending.serial, false));
         self.reads.push_back(pending);
@@ -337,6 +346,7 @@ impl Origin {
             args,
             role,
             may_change,
+            is_guess: false,
             serial,
             was_sent: false,
             read_index: None,
@@ -451,6 +461,7 @@ impl Origin {
         debug_assert!(self.reads.iter().is_sorted_by_key(|read| read.read_index.is_none()));
         let attempts = || self.reads.iter().filter(|read| read.is_attempt()).count();
         debug_assert_eq!(self.unsettled.totals(), (attempts(), self.expensive.len()));
+        debug_assert!(!self.guesses.is_any_waiting() || all().any(|it| it.is_guess));
         debug_assert!(self.announced_left == 0 && !self.is_in_outcome, "an entry has whole requests");
         if let Some(Run { sent, ever_sent, .. }) = self.run {
             assert!(sent <= ever_sent && ever_sent <= self.queue.len());
@@ -695,7 +706,7 @@ impl Origin {
     /// Runs the next expensive read. Returns whether it is a guess.
     pub(super) fn run_expensive_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) -> bool {
         let read = self.expensive.pop_front().expect("there is a next reader");
-        let is_guess = read.role == Role::Write;
+        let is_guess = read.is_guess;
         self.unsettled.remove(read.request.connection, true);
         self.read(read, keyspace, clients);
         is_guess
@@ -703,7 +714,7 @@ impl Origin {
 
     /// Lets the deferred guesses move to the log, where they do not wait for other connections' slow reads.
     pub(super) fn give_up_deferred_guesses(&mut self) {
-        for guess in self.expensive.iter().filter(|it| it.role == Role::Write) {
+        for guess in self.expensive.iter().filter(|it| it.is_guess) {
             self.unsettled.begin_move(guess.request.connection, guess.serial);
         }
     }
@@ -760,6 +771,9 @@ impl Origin {
     /// client is still connected.
     fn finish(&mut self, pending: &Pending, clients: &mut Clients) -> bool {
         self.bytes -= pending.bytes();
+        if pending.is_guess {
+            self.guesses.remove_waiting(pending.serial, pending.request.spec, &pending.args());
+        }
         clients.finish_forwarded(pending.request.connection, pending.request.needs_leader())
     }
 
@@ -921,6 +935,7 @@ impl Origin {
     pub(super) fn drop_connections(&mut self, connections: &BTreeSet<ConnectionId>) {
         self.bytes = 0;
         connections.iter().for_each(|connection| self.unsettled.forget(*connection));
+        self.guesses.forget(|connection| connections.contains(connection));
         for queue in [&mut self.queue, &mut self.reads, &mut self.expensive] {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
             self.bytes += queue.iter().map(Pending::bytes).sum::<usize>();

@@ -83,6 +83,32 @@ fn an_attempt_follows_a_pending_release_on_another_connection() {
 }
 
 #[test]
+fn a_poll_takes_no_job_that_its_member_receives_afterwards() {
+    let script = "EVAL return(redis.call('RPOP',KEYS[1])) 1 jobs";
+    for poll in ["RPOP jobs", "LMOVE jobs taken LEFT LEFT", script] {
+        for push in [&["RPUSH jobs a"][..], &["MULTI", "RPUSH jobs a", "EXEC"]] {
+            for then in ["wait", "write", "leave"] {
+                at_each_member(|world, [worker, producer]| {
+                    ask(world, worker, poll);
+                    set_round_trip(Duration::from_millis(40));
+                    world.send(worker, poll);
+                    world.run_for(NO_DISK);
+                    world.send_all(producer, &Vec::from_iter(push.iter().map(|line| words(line))));
+                    world.run_for(NO_DISK);
+                    match then {
+                        "write" => world.send(worker, "INCR polls"),
+                        "leave" => world.cluster.close(worker),
+                        _ => {}
+                    }
+                    world.run_for(SECOND);
+                    assert_eq!(ask(world, producer, "LLEN jobs").0, ":1", "{poll}, {push:?}, {then}");
+                });
+            }
+        }
+    }
+}
+
+#[test]
 fn attempts_at_a_hot_lock_leave_the_log_again_after_a_renewal() {
     at_each_member(|world, [holder, _]| {
         let member = world.cluster.connections[holder].member;
