@@ -4,6 +4,7 @@ use std::mem::{swap, take};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use super::execution::no_ops::PoppedKeys;
 use super::moment::Ticks;
 use super::observing::{CallRecorder, Flush};
 use super::reclaiming::Reclaiming;
@@ -42,6 +43,7 @@ pub(super) struct Local {
     pub(super) ticks: Ticks,
     /// An empty keyspace, on which writes that do nothing get their replies.
     pub(super) scratch: Mutex<Option<Box<super::Keyspace>>>,
+    pub(super) popped_keys: PoppedKeys,
     /// `None` unless a member has seeded it.
     pub(super) rng: Option<Rng>,
 }
@@ -65,6 +67,7 @@ impl Local {
             refuses_flushes,
             ticks,
             scratch: _,
+            popped_keys,
             rng,
         } = self;
         swap(limits, &mut before.limits);
@@ -73,6 +76,7 @@ impl Local {
         swap(statistics, &mut before.statistics);
         swap(reclaiming, &mut before.reclaiming);
         swap(ticks, &mut before.ticks);
+        swap(popped_keys, &mut before.popped_keys);
         swap(rng, &mut before.rng);
         *refuses_flushes = before.refuses_flushes;
         *expired_before = expired_keys;

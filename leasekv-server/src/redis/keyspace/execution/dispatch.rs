@@ -131,6 +131,7 @@ impl Keyspace {
         if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
             return Err(TOO_LONG);
         }
+        self.local.popped_keys.note(spec, args);
         let items = self.replicated.databases.get_mut(database);
         if let Handler::Write(run) = spec.handler {
             return run(items, args, reply);

@@ -28,7 +28,7 @@ mod function_tests;
 mod functions;
 #[cfg(test)]
 mod memory_tests;
-mod no_ops;
+pub(super) mod no_ops;
 mod old_scripts;
 mod once;
 pub mod outcome;

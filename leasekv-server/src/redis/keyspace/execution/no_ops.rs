@@ -3,15 +3,51 @@
 //! Running a write and looking for changes would not do: some, such as those of `XACK`, leave no common trace, and even
 //! looking up a key for a write may remove it. So the [command table](NoOp) says which state of its keys makes a write
 //! do nothing. The reply comes from the command's own handler, on a scratch keyspace that has the same state.
+//!
+//! A missing key may still have elements: those of a pop that [will be returned](super::returns). `DEL` or `EXPIRE` affects
+//! them only through the log. Only the pop's member knows of the return, and it may lag by any time. So such a write is
+//! logged if this process has ever run a blocking pop on its key.
 
+use std::hash::BuildHasher;
 use std::sync::PoisonError;
 
+use rustc_hash::FxBuildHasher;
+
 use super::attempt::GiveUp;
+use super::returns::is_plain_pop;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::reply::Reply;
 use crate::redis::table::{NoOp, Spec};
+
+/// A Bloom filter of the keys of blocking pops. A false positive only costs a log entry.
+#[derive(Debug, Default)]
+pub(in crate::redis::keyspace) struct PoppedKeys(Vec<u8>);
+
+impl PoppedKeys {
+    const BYTES: usize = 32 << 10;
+
+    /// The position of each key's byte, and its bit.
+    fn bits<'a>(spec: &Spec, args: &'a [&[u8]]) -> impl Iterator<Item = (usize, u8)> + use<'a> {
+        let hashes = spec.keys(args).map(|key| FxBuildHasher.hash_one(key) as usize);
+        hashes.map(|hash| (hash / 8 % Self::BYTES, 1 << (hash % 8)))
+    }
+
+    #[inline]
+    pub(super) fn note(&mut self, spec: &Spec, args: &[&[u8]]) {
+        if is_plain_pop(spec) {
+            self.0.resize(Self::BYTES, 0);
+            Self::bits(spec, args).for_each(|(at, bit)| self.0[at] |= bit);
+        }
+    }
+
+    fn may_affect_return(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        !self.0.is_empty()
+            && !spec.properties.keeps_elements
+            && Self::bits(spec, args).any(|(at, bit)| self.0[at] & bit != 0)
+    }
+}
 
 /// The state of its keys because of which a write does nothing.
 enum Cause<'k> {
@@ -38,6 +74,7 @@ impl Keyspace {
         };
         match no_op {
             NoOp::Never | NoOp::ByOptions(_) => None,
+            NoOp::IfMissing | NoOp::IfSourceMissing if self.local.popped_keys.may_affect_return(spec, args) => None,
             NoOp::IfMissing => stored().all(|item| item.is_none()).then_some(Cause::Missing),
             NoOp::IfSourceMissing => stored().next()?.is_none().then_some(Cause::Missing),
             NoOp::IfExists => {

@@ -207,6 +207,22 @@ fn an_element_returns_unless_a_write_would_have_removed_it() {
 }
 
 #[test]
+fn a_write_that_affects_a_returned_element_is_logged_although_its_key_is_missing() {
+    let affecting = lines(&[REMOVING, REMOVING_FROM_LIST, REMOVING_FROM_SET, "expire k 60,persist k"]);
+    let harmless = lines(&["lpop k,lmove k new left left,zpopmin k,del other"]);
+    for line in affecting.iter().chain(&harmless) {
+        let scenario = Scenario::new(0, "set text v,rpush list v,sadd set v,zadd zset 1 v,rpush k job,blpop k 0");
+        let prefixed = Scenario::prefixed(0, line);
+        let (args, keyspace) = (Vec::from_iter(prefixed.split(' ').map(str::as_bytes)), &scenario.keyspace);
+        let (spec, mut reply) = (spec_of(&args), Vec::new());
+        let reply = &mut Reply::new(Protocol::Resp2, &mut reply);
+        let is_kept =
+            spec.may_change_nothing() && keyspace.attempt(None, spec, &args, keyspace.time_ms(), reply).is_ok();
+        assert_eq!(is_kept, harmless.contains(line), "{line}");
+    }
+}
+
+#[test]
 fn only_writes_to_the_same_database_count() {
     for line in ["del k", "flushdb", "expire k 0", "lrem k 0 job", "move k 3", "copy k k db 3", "copy a k replace"] {
         let mut scenario = Scenario::new(3, "rpush k job");
