@@ -104,6 +104,7 @@ impl ApplyHooks for Answering<'_> {
             }
             if request.is_write() {
                 self.clients.returns.before_write(spec, args, None, keyspace);
+                self.origin.before_write(spec, args, keyspace);
             }
             self.clients.run(request, args, &mut *keyspace, |keyspace, reply| match request.is_write() {
                 true => keyspace.write(spec, args, reply),
@@ -130,6 +131,7 @@ impl ApplyHooks for Answering<'_> {
         }
         let forwarded = spec.may_block().then(|| self.origin.next_writer()).flatten();
         self.clients.returns.before_write(spec, args, forwarded, keyspace);
+        self.origin.before_write(spec, args, keyspace);
         self.origin.intercept(keyspace, spec, args, self.clients)
     }
 

@@ -16,6 +16,7 @@
 //!   on one connection and takes it on another relies on that order.
 //! - A guess moves to the log ahead of a later write at this member that may change one of its keys. Otherwise a poll of
 //!   an empty list could take a job that was pushed afterwards, when the worker may have given up.
+//! - Neither is a guess while this member [starves](Losses) for its lock.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -26,7 +27,7 @@ use crate::member::clients::ConnectionId;
 use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;
-use crate::redis::{Class, Spec};
+use crate::redis::{Class, Keyspace, Spec};
 
 /// Beyond so many scripts, or pairs of a script and a key, all are forgotten.
 const MAX_REMEMBERED: usize = 1 << 16;
@@ -34,6 +35,10 @@ const MAX_REMEMBERED: usize = 1 << 16;
 const NEW_KEYS_FOR_ANY: u8 = 8;
 /// After an [unsuitable](crate::redis::keyspace::GiveUp::Unsuitable) attempt, so many runs of its script are logged.
 const PAUSED_RUNS: u8 = 64;
+/// A member that has lost a lock so often in a row starves.
+const MAX_LOSSES: u8 = 4;
+/// Releases that are further apart do not count as a row.
+const MAX_HOLD_MS: u64 = 30_000;
 /// Keys with the same hash share a slot, which can only prevent a guess.
 const KEY_SLOTS: usize = 1 << 13;
 
@@ -57,6 +62,19 @@ struct History {
     paused_runs: u8,
 }
 
+/// How often in a row other members' clients have released a lock while this member's clients tried to take it.
+///
+/// The holder's member logs its waiters' attempts right behind the release, before any other member knows of it. So with
+/// many waiters the lock would stay there. A member that starves therefore logs its attempts too, until it has won.
+#[derive(Debug, Default)]
+struct Losses {
+    count: u8,
+    /// The log's time of the last release.
+    last_ms: u64,
+    /// A few times the last hold time later. So a lock that stops changing hands leaves the log.
+    starves_until_ms: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Guesses {
     scripts: FxHashMap<u64, History>,
@@ -69,6 +87,8 @@ pub(super) struct Guesses {
     pub noted_below: u64,
     /// The connections of the unanswered guesses, by the hash of each key and the serial number.
     waiting: BTreeMap<(u64, u64), ConnectionId>,
+    /// By the hash of the lock's key.
+    losses: FxHashMap<u64, Losses>,
 }
 
 /// The hashes of the script of an `EVAL` or `EVALSHA`, and of that with its first key. `None` for any other request.
@@ -182,5 +202,43 @@ impl Guesses {
                     .for_each(|((_, serial), connection)| visit(connection, serial));
             });
         }
+    }
+
+    /// Call this before a write of the log runs. `is_own` says that it comes from a standalone client of this member.
+    #[inline]
+    pub(super) fn note_applying(&mut self, spec: &Spec, args: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
+        if self.waiting.is_empty() && self.losses.is_empty()
+            || !matches!(spec.name, "del" | "delex" | "delifeq" | "unlink")
+        {
+            return;
+        }
+        let now_ms = keyspace.time_ms();
+        if let Some(hash) = key_hashes(spec, args).next() {
+            let is_wanted =
+                self.is_starving(hash, now_ms) || self.waiting.range((hash, 0)..=(hash, u64::MAX)).next().is_some();
+            if is_own {
+                self.losses.remove(&hash);
+            } else if is_wanted && !keyspace.is_no_op(spec, args) {
+                if self.losses.len() >= MAX_REMEMBERED {
+                    self.losses.clear();
+                }
+                let losses = self.losses.entry(hash).or_default();
+                let held_ms = now_ms.abs_diff(std::mem::replace(&mut losses.last_ms, now_ms));
+                losses.count = if held_ms > MAX_HOLD_MS { 1 } else { MAX_LOSSES.min(losses.count + 1) };
+                losses.starves_until_ms = if losses.count == MAX_LOSSES { now_ms + 4 * held_ms + 10 } else { 0 };
+            }
+        }
+    }
+
+    fn is_starving(&self, hash: u64, now_ms: u64) -> bool {
+        self.losses.get(&hash).is_some_and(|losses| now_ms < losses.starves_until_ms)
+    }
+
+    /// Whether this member starves for one of a request's keys.
+    #[inline]
+    pub(super) fn starves_for(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
+        !self.losses.is_empty()
+            && key_hashes(spec, args).any(|hash| self.is_starving(hash, now_ms))
+            && !guesses_always()
     }
 }

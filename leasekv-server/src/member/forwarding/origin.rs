@@ -290,7 +290,10 @@ impl Origin {
 
     /// Whether a write that is expected to change nothing may wait outside the log.
     fn may_guess(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &Clients) -> bool {
-        if !request.has_client() || clients.is_half_closed(request.connection) {
+        if !request.has_client()
+            || clients.is_half_closed(request.connection)
+            || self.guesses.starves_for(request.spec, args, keyspace.time_ms())
+        {
             return false;
         }
         let Some(oldest) = self.queue.front() else { return true };
@@ -775,6 +778,12 @@ impl Origin {
             self.guesses.remove_waiting(pending.serial, pending.request.spec, &pending.args());
         }
         clients.finish_forwarded(pending.request.connection, pending.request.needs_leader())
+    }
+
+    /// Call this before each write of an entry runs, whoever has sent it.
+    #[inline]
+    pub(crate) fn before_write(&mut self, spec: &Spec, args: &[&[u8]], keyspace: &Keyspace) {
+        self.guesses.note_applying(spec, args, self.next_writer().is_some(), keyspace);
     }
 
     /// Examines a write in the entry that is being applied. Returns `true` if it is a mark, or a request of this

@@ -124,6 +124,49 @@ fn attempts_at_a_hot_lock_leave_the_log_again_after_a_renewal() {
     });
 }
 
+/// Lets five clients of each member retry a lock every 10 ms, and hold it for `hold`. Returns the wins of each member.
+fn contend(world: &mut World, hold: Duration, hand_overs: usize) -> [usize; 3] {
+    let (take, release) = ("SET mutex mine NX", "DEL mutex");
+    // Each has its connection, the number of its requests, and the next one with its time.
+    let mut clients = Vec::from_iter((0..15).map(|number| {
+        (world.connect_standalone(number % 3), 0, Some((take, world.cluster.now + NO_DISK * number as u32 / 15)))
+    }));
+    let mut wins = [0; 3];
+    while wins.iter().sum::<usize>() < hand_overs {
+        world.run_for(Duration::from_micros(500));
+        for (client, sent, next) in &mut clients {
+            let (now, connection) = (world.cluster.now, &world.cluster.connections[*client]);
+            if next.is_none() && connection.replies.len() == *sent {
+                let has_won = world.replies(*client)[*sent - 1] == "+OK\r\n";
+                wins[connection.member] += usize::from(has_won);
+                *next = Some(if has_won { (release, now + hold) } else { (take, now + NO_DISK) });
+            }
+            if let Some((line, _)) = next.take_if(|(_, at)| *at <= now) {
+                world.send(*client, line);
+                *sent += 1;
+            }
+        }
+    }
+    wins
+}
+
+#[test]
+fn the_clients_of_each_distant_member_get_a_contended_lock_which_leaves_the_log_once_it_is_kept() {
+    for (round_trip_ms, hold_ms) in [(2, 0), (10, 0), (10, 50)] {
+        let mut world = quiet_world(1, Plan::default());
+        set_round_trip(Duration::from_millis(round_trip_ms));
+        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(2)));
+        let wins = contend(&mut world, Duration::from_millis(hold_ms), 90);
+        assert!(wins.iter().all(|count| *count >= 12), "{round_trip_ms} ms, {hold_ms} ms: {wins:?}");
+        world.run_for(SECOND);
+        for member in 0..3 {
+            let client = world.connect_standalone(member);
+            ask(&mut world, client, "SET mutex mine");
+            assert_eq!(ask(&mut world, client, "SET mutex other NX"), ("$-1".to_owned(), false));
+        }
+    }
+}
+
 #[test]
 fn a_write_behind_a_guess_waits_no_longer_than_alone() {
     at_each_member(|world, [client, _]| {
