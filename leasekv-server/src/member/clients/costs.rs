@@ -85,3 +85,60 @@ fn kind(spec: &Spec, prefixed: &[&[u8]], keyspace: &Keyspace) -> u64 {
     let sizes = [args.iter().map(|arg| arg.len() + 1).sum(), keyspace.largest_key_bytes(spec, prefixed)];
     FxBuildHasher.hash_one((inner.number, detail, sizes.map(magnitude)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::transaction::EXEC_WRITES;
+    use crate::redis::{Protocol, Reply, look_up, pack};
+
+    fn words(line: &str) -> Vec<&[u8]> {
+        line.split(' ').map(str::as_bytes).collect()
+    }
+
+    /// The request for `line`, in which `multi` makes a transaction of the rest, and its estimate.
+    fn estimate(costs: &Costs, connection: u64, line: &str, keyspace: &Keyspace) -> (Submitted, Duration) {
+        let (mut args, mut packed) = (words(line.trim_start_matches("multi ")), Vec::new());
+        let mut request = Submitted::of(connection, &args);
+        if line.starts_with("multi ") {
+            pack(&args, &mut packed);
+            args = vec![&b"exec"[..], &packed[..]];
+            (request.spec, request.class) = (&EXEC_WRITES, Class::ExpensiveWrite);
+        }
+        let estimate = costs.estimate(&mut request, &args, keyspace);
+        (request, estimate)
+    }
+
+    #[test]
+    fn a_quick_request_vouches_only_for_the_same_work_on_keys_of_the_same_size() {
+        let mut keyspace = Keyspace::latest(1);
+        for (key, count) in [("short1", 1), ("short2", 1), ("long1", 50_000), ("long2", 50_000)] {
+            let line = format!("rpush {key}{}", " element".repeat(count));
+            let args = words(&line);
+            keyspace.write(
+                look_up(&args).expect("a command"),
+                &args,
+                &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
+            );
+        }
+        let long_argument = format!("eval a 1 KEY {}", "x".repeat(100_000));
+        let lines =
+            ["lrem KEY 0 a", "lrem KEY 1 a", "sort KEY store to", "eval a 1 KEY", "eval b 1 KEY", &long_argument];
+        for wrapper in ["", "once t ", "multi "] {
+            let sized = |line: &str| {
+                ["short", "long"].map(|size| wrapper.to_owned() + &line.replace("KEY", &format!("{size}#")))
+            };
+            let kinds = Vec::from_iter(lines.into_iter().flat_map(sized));
+            for quick in &kinds {
+                let mut costs = Costs::default();
+                let (request, _) = estimate(&costs, 1, &quick.replace('#', "1"), &keyspace);
+                costs.note(&request, Some(Duration::ZERO));
+                for other in &kinds {
+                    let expected = if other == quick { Duration::ZERO } else { UNKNOWN };
+                    let (_, estimate) = estimate(&costs, 2, &other.replace('#', "2"), &keyspace);
+                    assert_eq!(estimate, expected, "{other:.40} after {quick:.40}");
+                }
+            }
+        }
+    }
+}
