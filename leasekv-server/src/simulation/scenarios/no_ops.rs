@@ -241,3 +241,28 @@ fn a_guess_has_the_rights_and_leaves_the_traces_of_a_logged_request() {
     logged.iter().zip(&guessed).for_each(|(logged, guessed)| assert_eq!(guessed, logged));
     assert_eq!(guessed.len(), logged.len());
 }
+
+/// The leader removes expired keys only at intervals, so a guess meets one that is still stored.
+#[test]
+fn a_guess_treats_a_key_as_missing_as_soon_as_its_ttl_has_ended() {
+    for line in [
+        "SET brief new NX",
+        "SET brief new NX GET",
+        "MSETNX brief new",
+        "EVAL return(redis.call('SETNX',KEYS[1],'new')) 1 brief",
+        "EVAL return(redis.call('EXISTS',KEYS[1])) 1 brief",
+    ] {
+        at_each_member(|world, [client, other]| {
+            let missing = ask(world, client, line).0;
+            ask(world, other, "SET brief old");
+            ask(world, client, line);
+            let (present, is_logged) = ask(world, client, line);
+            assert!(present != missing && !is_logged, "{line}: {present}");
+            ask(world, other, "PEXPIRE brief 20");
+            world.run_for(Duration::from_millis(25));
+            let leader = world.cluster.leader();
+            assert_eq!(world.cluster.member(leader).keyspace().len(), 2);
+            assert_eq!(ask(world, client, line).0, missing, "{line}");
+        });
+    }
+}
