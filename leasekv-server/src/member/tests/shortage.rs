@@ -1,12 +1,13 @@
 //! Tests of members whose process has little memory left, or none.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use super::machines::{Machines, SECOND, upgraded_cluster};
 use crate::member::Member;
-use crate::redis::Protocol;
 use crate::redis::request_limits::ProcessMemory;
+use crate::redis::{Protocol, RequestLimits, Stopwatch};
 
 const MIB: usize = 1 << 20;
 
@@ -119,4 +120,30 @@ fn a_follower_whose_entries_wait_for_a_copy_takes_only_a_short_backlog_and_the_r
     process.can_be_exhausted.store(false, Relaxed);
     machines.run(2 * SECOND);
     assert_eq!(machines.member_mut(follower).keyspace().len(), 500);
+}
+
+/// A slow read uses up each turn, so the requests behind it are caught in each of their queues.
+#[test]
+fn no_waiting_request_is_answered_from_freed_keys() {
+    for line in ["get k", "keys *", "eval_ro return(redis.call('get','k')) 0", "setnx k other", "del missing"] {
+        for turns in 0..4 {
+            let (mut machines, ms) = (upgraded_cluster(1), AtomicU64::new(0));
+            machines.submit("set k v");
+            let stopwatch = Stopwatch::new(move || Duration::from_millis(ms.fetch_add(60, Relaxed)));
+            machines.member_mut(0).set_limits(RequestLimits { stopwatch, ..RequestLimits::default() });
+            machines.is_standalone = true;
+            for line in ["keys *", line].repeat(4) {
+                machines.send(0, Protocol::Resp2, line);
+            }
+            (0..turns).for_each(|_| _ = machines.step());
+            let Member { core, clients, forwarding, reads, .. } = machines.member_mut(0);
+            let waiting = forwarding.origin.len();
+            core.keyspace_mut().free_keys();
+            for _ in 0..4 {
+                reads.begin_turn();
+                forwarding.advance(core, clients, reads);
+            }
+            assert!(waiting > 0 && forwarding.origin.len() == waiting, "{line}, after {turns} turns");
+        }
+    }
 }
