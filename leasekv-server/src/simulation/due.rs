@@ -28,6 +28,7 @@ use crate::budget;
 use crate::member::peers::handshake::TimeReport;
 use crate::member::{self, Member};
 use crate::server::process::stream::Stream;
+use crate::server::session::client_budget::SHORT_BYTES;
 use crate::server::session::connections::{Connection, Remote};
 use crate::server::session::{Shared, serving};
 use leasekv::consensus::{Index, Time};
@@ -83,10 +84,16 @@ fn neglect(connection: &Connection, shared: &Shared, now: Time) -> Option<&'stat
             && connection.measured_usage.replies == 0
             && !serving::must_wait(connection, shared, now)
     };
+    // While the budget for requests is used up, only one client may finish a long request.
+    let awaits_finisher = || {
+        connection.begun_bytes() >= SHORT_BYTES
+            && shared.connections.buffer_usage.requests + SHORT_BYTES > shared.request_budget()
+            && shared.connections.iter().any(|it| it.intake.is_finishing && it.id != connection.id)
+    };
     let has_output = !connection.output.is_empty() && connection.stuck_since.is_none();
     let is_blocked = || member.is_blocked(member::ConnectionId(connection.id));
     first_broken([
-        (!is_closing && !is_paused && has_input(), "it has input to read"),
+        (!is_closing && !is_paused && has_input() && !awaits_finisher(), "it has input to read"),
         (!is_closing && *is_paused && may_go_on(), "a paused client may go on"),
         (has_output && member.untried_transactions().next().is_none(), "it has replies to send"),
         (*is_closing && connection.is_done(), "it has a connection to close"),
