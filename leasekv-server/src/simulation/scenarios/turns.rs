@@ -149,6 +149,24 @@ fn a_script_that_changes_nothing_does_not_wait_for_all_slow_reads_of_its_member(
     }
 }
 
+/// Together they take longer than a request may wait for a commit, and no entry is applied meanwhile.
+#[test]
+fn slow_reads_that_wait_for_each_other_are_all_answered() {
+    for place in 0..2 {
+        let plan = Plan { has_scripts: true, ticks_us: &[5_000], has_faults: false, ..Plan::default() };
+        let mut world = World::new(1, &plan);
+        world.cluster.options.commit_timeout = 2 * SECOND;
+        world.settle_down();
+        let member = (world.cluster.leader() + place) % 3;
+        let readers = [(); 200].map(|()| world.connect_standalone(member));
+        let slow = request(&["EVAL_RO", "for i = 1, 5000 do end return 1", "0"]);
+        readers.iter().for_each(|it| world.send_all(*it, std::slice::from_ref(&slow)));
+        let took = world.await_replies(200);
+        assert!(took > 4 * SECOND, "{took:?}");
+        assert!(readers.iter().all(|it| world.replies(*it) == [":1\r\n"]), "{place}");
+    }
+}
+
 #[test]
 fn the_scripts_of_a_member_that_has_ended_are_dropped() {
     for restarts in [false, true] {
