@@ -198,7 +198,7 @@ pub(super) fn decide<'a>(
     if server.is_starting() && (client.is_standalone || spec.kind != Kind::Connection) {
         return Decision::Hold(Hold::Start);
     }
-    match server.verdict(client, spec, request.args, request.has_caught_up, now) {
+    match server.verdict(client, spec, request.args, request.has_caught_up) {
         Verdict::Run => {}
         Verdict::CatchUp(_) if server.can_catch_up(client, now) => return Decision::Hold(Hold::CatchUp),
         Verdict::CatchUp(error) | Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),

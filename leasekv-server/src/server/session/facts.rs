@@ -40,7 +40,7 @@ pub(super) trait Facts {
     /// The estimated length of the reply to a read or write.
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
     /// Whether the current log version allows a request to run. See [`versions::check`].
-    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict;
+    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool) -> Verdict;
 }
 
 impl Facts for Shared {
@@ -100,7 +100,7 @@ impl Facts for Shared {
     }
 
     #[inline]
-    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict {
-        versions::check(client, spec, args, has_caught_up, self, now)
+    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool) -> Verdict {
+        versions::check(client, spec, args, has_caught_up, self)
     }
 }

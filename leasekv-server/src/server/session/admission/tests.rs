@@ -72,7 +72,7 @@ impl Facts for Server {
         self.reply_bytes
     }
 
-    fn verdict(&self, _: &Client, _: &Spec, _: &[&[u8]], _: bool, _: Time) -> Verdict {
+    fn verdict(&self, _: &Client, _: &Spec, _: &[&[u8]], _: bool) -> Verdict {
         self.verdict.map_or(Verdict::Run, |verdict| verdict())
     }
 }

@@ -12,7 +12,6 @@
 use crate::redis::{Error, LogVersion, Spec};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
-use leasekv::consensus::Time;
 
 /// The result of checking a request against the log version.
 #[derive(Debug)]
@@ -28,17 +27,10 @@ pub(crate) enum Verdict {
 /// arrived.
 ///
 /// A request at the standalone port is forwarded to the leader, which may run an earlier release. So a new command is
-/// accepted there only once this member has applied the switch. At `--listen`, a member that may have missed the switch
-/// lets the request through, and the leader decides.
+/// accepted there only once this member has applied the switch. At `--listen`, only a leader that has a quorum refuses.
+/// Any other member may have been cut off just before the switch, so it redirects or holds the request.
 #[inline]
-pub(crate) fn check(
-    client: &Client,
-    spec: &Spec,
-    args: &[&[u8]],
-    has_caught_up: bool,
-    shared: &Shared,
-    now: Time,
-) -> Verdict {
+pub(crate) fn check(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
     let member = shared.member();
     // The member holds all requests until it has switched to a version that is served.
     let applied = LogVersion::new(member.version()).max(LogVersion::OLDEST_SERVED);
@@ -52,8 +44,8 @@ pub(crate) fn check(
     let knows_version = match client.is_standalone {
         true => has_caught_up,
         false => {
-            let is_current = member.is_fresh(now) || member.is_leader();
-            is_current && spec.check_version(args, member.stored_log_version()).is_err()
+            let leads = member.is_leader() && !member.consensus().doubts_quorum();
+            leads && spec.check_version(args, member.stored_log_version()).is_err()
         }
     };
     match knows_version {
