@@ -14,9 +14,9 @@
 //!   because a limiter allows most users while it denies an attacker.
 //! - Neither is a guess while an earlier write at this member may change one of its keys. A client that releases a lock
 //!   on one connection and takes it on another relies on that order.
+//! - Neither is a guess while this member [starves](Losses) for its lock.
 //! - A guess moves to the log ahead of a later write at this member that may change one of its keys. Otherwise a poll of
 //!   an empty list could take a job that was pushed afterwards, when the worker may have given up.
-//! - Neither is a guess while this member [starves](Losses) for its lock.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -35,9 +35,9 @@ const MAX_REMEMBERED: usize = 1 << 16;
 const NEW_KEYS_FOR_ANY: u8 = 8;
 /// After an [unsuitable](crate::redis::keyspace::GiveUp::Unsuitable) attempt, so many runs of its script are logged.
 const PAUSED_RUNS: u8 = 64;
-/// A member that has lost a lock so often in a row starves.
+/// A member starves for a lock after this many [`Losses`] in a row.
 const MAX_LOSSES: u8 = 4;
-/// Releases that are further apart do not count as a row.
+/// If two releases are further apart than this, the count of losses starts again.
 const MAX_HOLD_MS: u64 = 30_000;
 /// Keys with the same hash share a slot, which can only prevent a guess.
 const KEY_SLOTS: usize = 1 << 13;
@@ -71,7 +71,8 @@ struct Losses {
     count: u8,
     /// The log's time of the last release.
     last_ms: u64,
-    /// A few times the last hold time later. So a lock that stops changing hands leaves the log.
+    /// Attempts are logged until this time: four times the last hold time after the release, and 10 ms more because that
+    /// may be 0. So they become guesses again if the lock stops changing hands.
     starves_until_ms: u64,
 }
 
