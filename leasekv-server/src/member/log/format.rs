@@ -10,7 +10,7 @@ use ::log::info;
 use super::batch::Batch;
 use super::core::{Core, Leadership};
 use crate::redis::LogVersion;
-use leasekv::consensus::{Consensus, LogId};
+use leasekv::consensus::{Consensus, Index, LogId};
 
 /// The state of a switch to a later version of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,12 +78,15 @@ impl Format {
     }
 
     /// Whether the log must switch to a later version now. The leader switches only when it is sure of its quorum: it
-    /// has committed an entry in this term, or is the only voter.
+    /// has committed an entry in this term, or is the only voter. The first leader of a new cluster does not wait for
+    /// that commit, because no earlier release has data to return to.
     pub(crate) fn upgrade(&self, core: &Core) -> Upgrade {
         let may_append = matches!(core.leadership, Leadership::Leading(_) | Leadership::Switching(_));
+        let consensus = &core.consensus;
+        let is_new_cluster = || self.is_new && consensus.log().commit_index() == Index::ZERO;
         if core.log_time.version() >= self.allowed {
             Upgrade::None
-        } else if may_append && (core.consensus.is_up_to_date() || core.consensus.members().is_sole_voter()) {
+        } else if may_append && (consensus.is_up_to_date() || consensus.members().is_sole_voter() || is_new_cluster()) {
             Upgrade::Due(self.allowed)
         } else {
             Upgrade::NeedsQuorum

@@ -148,3 +148,18 @@ fn a_hand_over_on_slow_disks_takes_one_election() {
         assert_eq!((world.cluster.leader_count(), term(&mut world)), (1, before + 1), "seed {seed}");
     }
 }
+
+#[test]
+fn a_new_cluster_syncs_its_version_with_its_first_entry() {
+    for seed in 0..3 {
+        let mut world = cluster(seed, &[1_000; 3]);
+        let has_commit = |world: &World| {
+            let mut members = world.cluster.machines.iter().filter_map(|it| it.member());
+            members.any(|it| it.consensus().is_up_to_date())
+        };
+        assert_eq!(world.wait_for("the first commit", 20 * SECOND, has_commit), Ok(()));
+        world.run_for(SECOND / 10);
+        let leader = world.cluster.leader();
+        assert!(world.cluster.member(leader).has_served_version(), "seed {seed}");
+    }
+}
