@@ -42,7 +42,8 @@ class Choice(unittest.TestCase):
             ("leasekv-sim/src/page/mod.rs", "browser"),
             ("leasekv-server/src/main.rs", "simulation memory"),
             ("leasekv-server/src/simulation/limits.rs", "simulation mistakes server-patches"),
-            ("Cargo.lock", "platforms"),
+            ("Cargo.lock", "platforms redis-suite updates sanitizers faults"),
+            ("Cargo.toml", "platforms"),
             ("leasekv-server/packaging/build-deb", "updates"),
             ("docs/server/kubernetes.md", "kubernetes"),
             ("docs/server/layouts.md", "layouts"),
@@ -65,7 +66,7 @@ class Choice(unittest.TestCase):
                 self.assertLessEqual(set(steps.split()), steps_for(path))
 
     def test_several_paths_need_each_step_once(self) -> None:
-        paths = ["docs/server/layouts.md", "Cargo.lock", "Cargo.toml"]
+        paths = ["docs/server/layouts.md", "leasekv-server/Cargo.toml", "Cargo.toml"]
         self.assertEqual(choose(paths)[0], ["layouts", "platforms", "slow"])
 
     def test_an_unknown_path_is_named_and_needs_all_steps(self) -> None:
