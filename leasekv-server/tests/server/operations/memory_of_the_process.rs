@@ -159,7 +159,10 @@ fn a_short_pipeline_of_long_values_gets_oom_and_the_members_restart() {
     for mut client in [cluster.patient_client(), follower_client(&cluster)] {
         let replies = pipeline(&mut client, "SETRANGE k# 15999999 x", 250);
         assert_eq!(replies[..16], vec![Value::Integer(16_000_000); 16]);
-        replies[17..].iter().for_each(|reply| reply.assert_starts_with("OOM"));
+        // One write may cross the limit, but only while the process has ample room, which a snapshot delays.
+        let refused = Vec::from_iter(replies.iter().filter(|reply| **reply != Value::Integer(16_000_000)));
+        assert!(refused.len() >= 250 - 17, "{replies:?}");
+        refused.iter().for_each(|reply| reply.assert_starts_with("OOM"));
     }
     assert_healthy(&cluster);
     restart_under(LIMIT, &mut cluster, &[]);
