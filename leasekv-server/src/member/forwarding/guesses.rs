@@ -62,7 +62,7 @@ struct History {
     paused_runs: u8,
 }
 
-/// How often in a row other members' clients have released a lock while this member's clients tried to take it.
+/// How often in a row other members' clients have [released](may_release) a lock that this member's clients wanted.
 ///
 /// The holder's member logs its waiters' attempts right behind the release, before any other member knows of it. So with
 /// many waiters the lock would stay there. A member that starves therefore logs its attempts too, until it has won.
@@ -74,6 +74,31 @@ struct Losses {
     /// Attempts are logged until this time: four times the last hold time after the release, and 10 ms more because that
     /// may be 0. So they become guesses again if the lock stops changing hands.
     starves_until_ms: u64,
+}
+
+impl Losses {
+    fn add(&mut self, now_ms: u64) {
+        let held_ms = now_ms.abs_diff(std::mem::replace(&mut self.last_ms, now_ms));
+        self.count = if held_ms > MAX_HOLD_MS { 1 } else { MAX_LOSSES.min(self.count + 1) };
+        // One hand-over may have several such writes at once, which must not shorten the time.
+        let until_ms = self.starves_until_ms.max(now_ms + 4 * held_ms + 10);
+        self.starves_until_ms = if self.count == MAX_LOSSES { until_ms } else { 0 };
+    }
+}
+
+/// Whether a write may free a lock, a place in a semaphore, or a job for pollers. Renewals do not count, nor does a
+/// limiter that records a request, because the attempts that they make fail should stay out of the log.
+fn may_release(spec: &Spec, args: &[&[u8]], is_missing: impl Fn() -> bool) -> bool {
+    let (spec, args) = spec.inner(args);
+    let is_not_positive = |position: usize| matches!(args.get(position).copied(), Some(b"0" | [b'-', ..]));
+    match spec.name {
+        "del" | "delex" | "delifeq" | "unlink" | "getdel" | "rename" | "renamenx" => true,
+        "hdel" | "hgetdel" | "srem" | "zrem" | "lrem" | "decr" | "decrby" => true,
+        "expire" | "pexpire" | "incrby" => is_not_positive(2),
+        "hincrby" => is_not_positive(3),
+        "lpush" | "rpush" | "sadd" | "zadd" | "lmove" | "rpoplpush" | "smove" => is_missing(),
+        _ => false,
+    }
 }
 
 #[derive(Debug, Default)]
@@ -208,25 +233,35 @@ impl Guesses {
     /// Call this before a write of the log runs. `is_own` says that it comes from a standalone client of this member.
     #[inline]
     pub(super) fn note_applying(&mut self, spec: &Spec, args: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
-        if self.waiting.is_empty() && self.losses.is_empty()
-            || !matches!(spec.name, "del" | "delex" | "delifeq" | "unlink")
-        {
-            return;
+        if self.is_any_waiting() || !self.losses.is_empty() {
+            self.count_losses(spec, args, is_own, keyspace);
+        }
+    }
+
+    fn count_losses(&mut self, spec: &Spec, prefixed: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
+        let (database, args) = split_prefix(prefixed);
+        if spec.op == Op::Exec {
+            let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
+            return writes.for_each(|(spec, args)| self.count_losses(spec, &args, is_own, keyspace));
         }
         let now_ms = keyspace.time_ms();
-        if let Some(hash) = key_hashes(spec, args).next() {
+        for (key, hash) in spec.keys(args).zip(key_hashes(spec, prefixed)) {
+            if is_own {
+                if self.losses.contains_key(&hash) && !keyspace.is_no_op(spec, prefixed) {
+                    self.losses.remove(&hash);
+                }
+                continue;
+            }
             let is_wanted =
                 self.is_starving(hash, now_ms) || self.waiting.range((hash, 0)..=(hash, u64::MAX)).next().is_some();
-            if is_own {
-                self.losses.remove(&hash);
-            } else if is_wanted && !keyspace.is_no_op(spec, args) {
+            if is_wanted
+                && may_release(spec, args, || keyspace.is_missing(database, key))
+                && !keyspace.is_no_op(spec, prefixed)
+            {
                 if self.losses.len() >= MAX_REMEMBERED {
                     self.losses.clear();
                 }
-                let losses = self.losses.entry(hash).or_default();
-                let held_ms = now_ms.abs_diff(std::mem::replace(&mut losses.last_ms, now_ms));
-                losses.count = if held_ms > MAX_HOLD_MS { 1 } else { MAX_LOSSES.min(losses.count + 1) };
-                losses.starves_until_ms = if losses.count == MAX_LOSSES { now_ms + 4 * held_ms + 10 } else { 0 };
+                self.losses.entry(hash).or_default().add(now_ms);
             }
         }
     }

@@ -124,25 +124,30 @@ fn attempts_at_a_hot_lock_leave_the_log_again_after_a_renewal() {
     });
 }
 
+const TAKE: &str = "SET mutex mine NX";
+
 /// Lets five clients of each member retry a lock every 10 ms, and hold it for `hold`. Returns the wins of each member.
-fn contend(world: &mut World, hold: Duration, hand_overs: usize) -> [usize; 3] {
-    let (take, release) = ("SET mutex mine NX", "DEL mutex");
-    // Each has its connection, the number of its requests, and the next one with its time.
+///
+/// An attempt that fails gets a null. A release may have several lines, in which `#` stands for a unique word.
+fn contend(world: &mut World, [take, release]: [&str; 2], hold: Duration, hand_overs: usize) -> [usize; 3] {
+    // Each has its connection, the number of its requests, and the next ones with their time.
     let mut clients = Vec::from_iter((0..15).map(|number| {
         (world.connect_standalone(number % 3), 0, Some((take, world.cluster.now + NO_DISK * number as u32 / 15)))
     }));
-    let mut wins = [0; 3];
+    let (mut wins, mut holders) = ([0; 3], Vec::new());
     while wins.iter().sum::<usize>() < hand_overs {
         world.run_for(Duration::from_micros(500));
         for (client, sent, next) in &mut clients {
             let (now, connection) = (world.cluster.now, &world.cluster.connections[*client]);
             if next.is_none() && connection.replies.len() == *sent {
-                let has_won = world.replies(*client)[*sent - 1] == "+OK\r\n";
+                let has_released = holders.extract_if(.., |it| it == client).count() > 0;
+                let has_won = !has_released && world.replies(*client)[*sent - 1] != "$-1\r\n";
+                holders.extend(has_won.then_some(*client));
                 wins[connection.member] += usize::from(has_won);
                 *next = Some(if has_won { (release, now + hold) } else { (take, now + NO_DISK) });
             }
-            if let Some((line, _)) = next.take_if(|(_, at)| *at <= now) {
-                world.send(*client, line);
+            for line in next.take_if(|(_, at)| *at <= now).into_iter().flat_map(|(lines, _)| lines.lines()) {
+                world.send(*client, &line.replace('#', &format!("{}-{sent}", client.0)));
                 *sent += 1;
             }
         }
@@ -156,7 +161,7 @@ fn the_clients_of_each_distant_member_get_a_contended_lock_which_leaves_the_log_
         let mut world = quiet_world(1, Plan::default());
         set_round_trip(Duration::from_millis(round_trip_ms));
         (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(2)));
-        let wins = contend(&mut world, Duration::from_millis(hold_ms), 90);
+        let wins = contend(&mut world, [TAKE, "DEL mutex"], Duration::from_millis(hold_ms), 90);
         assert!(wins.iter().all(|count| *count >= 12), "{round_trip_ms} ms, {hold_ms} ms: {wins:?}");
         world.run_for(SECOND);
         for member in 0..3 {
@@ -164,6 +169,35 @@ fn the_clients_of_each_distant_member_get_a_contended_lock_which_leaves_the_log_
             ask(&mut world, client, "SET mutex mine");
             assert_eq!(ask(&mut world, client, "SET mutex other NX"), ("$-1".to_owned(), false));
         }
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn the_clients_of_each_distant_member_get_their_turn_however_a_lock_is_released() {
+    let script = |is_free, write| format!("EVAL return({is_free})and(redis.call({write})) 1 mutex");
+    let in_hash = script("redis.call('EXISTS',KEYS[1])==0", "'HSET',KEYS[1],'me',1");
+    let in_sorted_set = script("redis.call('ZCARD',KEYS[1])==0", "'ZADD',KEYS[1],1,'me'");
+    let counted = script("redis.call('GET',KEYS[1])~='1'", "'INCR',KEYS[1]");
+    for lines in [
+        [TAKE, "ONCE # DELEX mutex IFEQ mine"],
+        [TAKE, "MULTI\nSET result 1\nDEL mutex\nEXEC"],
+        [TAKE, "DEL owner mutex"],
+        [TAKE, "GETDEL mutex"],
+        [TAKE, "PEXPIRE mutex 0"],
+        [&in_hash, "HDEL mutex me"],
+        [&in_sorted_set, "ZREM mutex me"],
+        [&counted, "DECR mutex"],
+        [&counted, "INCRBY mutex -1"],
+        ["LPOP tokens", "RPUSH tokens token"],
+    ] {
+        let mut world = quiet_world(1, Plan::default());
+        let client = world.connect_standalone(0);
+        ask(&mut world, client, "RPUSH tokens token");
+        set_round_trip(Duration::from_millis(10));
+        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(2)));
+        let wins = contend(&mut world, lines, Duration::from_millis(5), 90);
+        assert!(wins.iter().all(|count| *count >= 12), "{lines:?}: {wins:?}");
     }
 }
 

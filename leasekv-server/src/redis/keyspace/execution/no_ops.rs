@@ -62,6 +62,12 @@ impl Keyspace {
         !matches!(spec.no_op, NoOp::Never) && self.cause_of_no_op(spec, args, self.time_ms()).is_some()
     }
 
+    /// Whether a database has no such key, not even an expired one.
+    pub(crate) fn is_missing(&self, database: usize, key: &[u8]) -> bool {
+        let items = self.replicated.databases.get(database);
+        items.at(&items.locate(key)).is_none()
+    }
+
     /// A key that has expired by `now_ms` is neither missing nor there, because the write would remove it.
     fn cause_of_no_op(&self, spec: &Spec, prefixed: &[&[u8]], now_ms: u64) -> Option<Cause<'_>> {
         let (database, args) = split_prefix(prefixed);
