@@ -648,6 +648,10 @@ def locks_and_deletions_while_low(run: Run) -> None:
     expect_recovery(cluster, load)
 
 
+# The files in the manual that the last release does not know, and leaves alone.
+NEW_FILES = {"boot-clock"}
+
+
 def kinds_of_files(disk: Disk) -> set[str]:
     return {re.sub(r"\d+", "N", str(path.relative_to(disk.data))) for path in disk.data.rglob("*")}
 
@@ -670,7 +674,7 @@ def files_beside_release(run: Run) -> None:
         return kinds_of_files(disk), cluster.number("persistence", "history_bytes")
 
     (our_files, our_history), (files, history) = run.with_both(measure)
-    expect(our_files == files, f"the program has {our_files}, the release {files}")
+    expect(our_files == files | NEW_FILES, f"the program has {our_files}, the release {files}")
     expect(our_history >= history - RESERVE // 8, f"the history has {our_history} bytes, the release's {history}")
 
 
@@ -703,9 +707,9 @@ def downgrade_while_low(run: Run) -> None:
     load.check()
     disk.remove_files()
     expect_recovery(cluster, load)
-    kinds = {"lock", "header", "log-N", "snapshot-N"}
+    kinds = {"lock", "header", "log-N", "snapshot-N", *NEW_FILES}
     cluster.wait_for(
-        "only the release's files", lambda: {re.sub(r"\d+", "N", it) for it in disk.server_files()} == kinds
+        "only the manual's files", lambda: {re.sub(r"\d+", "N", it) for it in disk.server_files()} == kinds
     )
 
 
