@@ -25,6 +25,7 @@ use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 
 use crate::member::clients::ConnectionId;
 use crate::redis::database::split_prefix;
+use crate::redis::number::integer;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;
 use crate::redis::{Class, Keyspace, Spec};
@@ -88,15 +89,20 @@ impl Losses {
 
 /// Whether a write may free a lock, a place in a semaphore, or a job for pollers. Renewals do not count, nor does a
 /// limiter that records a request, because the attempts that they make fail should stay out of the log.
-fn may_release(spec: &Spec, args: &[&[u8]], is_missing: impl Fn() -> bool) -> bool {
+fn may_release(spec: &Spec, prefixed: &[&[u8]], key: &[u8], keyspace: &Keyspace) -> bool {
+    let (database, args) = split_prefix(prefixed);
     let (spec, args) = spec.inner(args);
-    let is_not_positive = |position: usize| matches!(args.get(position).copied(), Some(b"0" | [b'-', ..]));
+    let is_at_most = |position: usize, limit: u64| {
+        args.get(position).and_then(|it| integer(it)).is_some_and(|it| i128::from(it) <= i128::from(limit))
+    };
     match spec.name {
         "del" | "delex" | "delifeq" | "unlink" | "getdel" | "rename" | "renamenx" => true,
         "hdel" | "hgetdel" | "srem" | "zrem" | "lrem" | "decr" | "decrby" => true,
-        "expire" | "pexpire" | "incrby" => is_not_positive(2),
-        "hincrby" => is_not_positive(3),
-        "lpush" | "rpush" | "sadd" | "zadd" | "lmove" | "rpoplpush" | "smove" => is_missing(),
+        "expire" | "pexpire" | "incrby" => is_at_most(2, 0),
+        "hincrby" => is_at_most(3, 0),
+        "expireat" => is_at_most(2, keyspace.clock().unix_ms() / 1_000),
+        "pexpireat" => is_at_most(2, keyspace.clock().unix_ms()),
+        "lpush" | "rpush" | "sadd" | "zadd" | "lmove" | "rpoplpush" | "smove" => keyspace.is_missing(database, key),
         _ => false,
     }
 }
@@ -239,7 +245,7 @@ impl Guesses {
     }
 
     fn count_losses(&mut self, spec: &Spec, prefixed: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
-        let (database, args) = split_prefix(prefixed);
+        let args = split_prefix(prefixed).1;
         if spec.op == Op::Exec {
             let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
             return writes.for_each(|(spec, args)| self.count_losses(spec, &args, is_own, keyspace));
@@ -254,10 +260,7 @@ impl Guesses {
             }
             let is_wanted =
                 self.is_starving(hash, now_ms) || self.waiting.range((hash, 0)..=(hash, u64::MAX)).next().is_some();
-            if is_wanted
-                && may_release(spec, args, || keyspace.is_missing(database, key))
-                && !keyspace.is_no_op(spec, prefixed)
-            {
+            if is_wanted && may_release(spec, prefixed, key, keyspace) && !keyspace.is_no_op(spec, prefixed) {
                 if self.losses.len() >= MAX_REMEMBERED {
                     self.losses.clear();
                 }

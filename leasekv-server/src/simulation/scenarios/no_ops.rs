@@ -185,6 +185,8 @@ fn the_clients_of_each_distant_member_get_their_turn_however_a_lock_is_released(
         [TAKE, "DEL owner mutex"],
         [TAKE, "GETDEL mutex"],
         [TAKE, "PEXPIRE mutex 0"],
+        [TAKE, "EXPIREAT mutex 1"],
+        [TAKE, "PEXPIREAT mutex 1"],
         [&in_hash, "HDEL mutex me"],
         [&in_sorted_set, "ZREM mutex me"],
         [&counted, "DECR mutex"],
