@@ -23,7 +23,7 @@ impl Peers {
             history: self.history.clone(),
             state: self.status,
             log: self.log,
-            address: self.is_configured.then(|| self.address.clone()),
+            address: (self.is_configured || self.history.has_restarted()).then(|| self.address.clone()),
             lineage: self.lineage(),
         }
     }

@@ -17,7 +17,8 @@ pub(crate) struct Handshake {
     pub state: Status,
     /// The sender's current term and last log index.
     pub log: LogEnd,
-    /// The sender's address; `None` until its log contains a cluster configuration.
+    /// The sender's address. `None` during its first start, until its log contains a cluster configuration: the peers'
+    /// options name it until then. After a restart it may have moved, even if no configuration had reached its disk.
     pub address: Option<String>,
     /// Shows the receiver whether the sender belongs to its cluster.
     pub lineage: Lineage,

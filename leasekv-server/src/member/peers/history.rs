@@ -70,6 +70,11 @@ impl History {
         self.starts.push(Start { mark, count: 0 });
     }
 
+    /// Whether a startup was recorded before the latest one.
+    pub(crate) fn has_restarted(&self) -> bool {
+        self.starts.len() > 1
+    }
+
     /// Sets the counter in the latest startup's record, which shows how far the directory has advanced since then.
     pub(crate) fn set_count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {

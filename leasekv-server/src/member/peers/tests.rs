@@ -599,12 +599,22 @@ fn a_peers_stamp_is_saved_within_a_second_and_at_once_after_its_restart() {
 }
 
 #[test]
-fn unknown_callers_need_an_address_and_are_admitted_up_to_twice_the_largest_cluster() {
+fn a_member_without_a_configuration_announces_its_address_from_its_second_start_on() {
+    let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1));
+    let mut announces = |two: &mut Member| two.link(&mut one) && one.peers.announced().any(|(id, ..)| id == two.id);
+    assert!(!announces(&mut two));
+    assert!(announces(&mut Member::start(2, &two.metadata, 2)));
+}
+
+#[test]
+fn unknown_callers_need_an_address_and_a_log_and_are_admitted_up_to_twice_the_largest_cluster() {
     let [mut one, new] = [1, 4].map(|id| Member::start(id, &Metadata::new(), 1));
+    let empty = Member::start(4, &new.metadata, 2).peers.handshake();
+    let new = new.with_log();
     let call = Handshake { address: Some("new:1".to_owned()), ..new.peers.handshake() };
     let anonymous = new.peers.handshake();
     for (from, handshake, expected) in
-        [(2, &anonymous, true), (4, &anonymous, false), (4, &call, true), (1, &call, false)]
+        [(2, &anonymous, true), (4, &anonymous, false), (4, &empty, false), (4, &call, true), (1, &call, false)]
     {
         assert_eq!(one.peers.may_be_member(Id(from), handshake), expected, "{from}: {handshake:?}");
     }

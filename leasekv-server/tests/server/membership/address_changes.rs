@@ -54,6 +54,22 @@ fn a_member_moves_by_a_restart_with_another_address() {
     wait_until("the name is listed", || cluster.run_member("list").contains(&name).then_some(()));
 }
 
+/// The old format stores no members, like the log of a member that has stopped right after its cluster was founded.
+#[test]
+fn a_member_moves_before_its_log_lists_the_members() {
+    let mut cluster = Cluster::unpacked("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[]);
+    cluster.restart(2);
+    cluster.terminate(2);
+    cluster.restart(0);
+    cluster.restart(1);
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
+    cluster.relocate(2);
+    cluster.set_peers(&[0, 1, 2].map(|position| cluster.address(position)));
+    cluster.restart(2);
+    cluster.await_latest_format(2);
+    cluster.assert_works();
+}
+
 #[test]
 fn all_members_move_at_once_with_new_peers() {
     let mut cluster = Cluster::with_data(3, &[]);
