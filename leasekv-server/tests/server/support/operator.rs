@@ -118,7 +118,8 @@ impl Cluster {
             let list = self.run_member("list");
             let is_listed = |position| list.contains(&format!("  {} ", self.address(position)));
             let is_complete = self.running().all(is_listed) && list.lines().count() == 1 + self.running().count();
-            (is_complete && !list.contains("learner")).then_some(())
+            // While an emptied server waits to join, its address is listed for the unreachable member that it replaces.
+            (is_complete && !list.contains("learner") && !list.contains("unreachable")).then_some(())
         });
         let count = self.submit_with_retries(&["INCR", "checks"]).text();
         for position in self.running() {
