@@ -29,14 +29,13 @@ impl Peers {
     /// [`receive_handshake`](Self::receive_handshake).
     ///
     /// A sender that is not in this member's configuration may have just joined. It counts as a possible member if its
-    /// handshake has an address and reports a log, as that of a joined member does. Whether the sender belongs to this
-    /// cluster is checked later, by `receive_handshake`. Once `2 * MAX_MEMBERS` peers are known, no more such senders
-    /// are admitted.
+    /// handshake has an address. A server sends its address only if it is a member of some cluster, as a joined server
+    /// is. Whether the sender belongs to this cluster is checked later, by `receive_handshake`. Once `2 * MAX_MEMBERS`
+    /// peers are known, no more such senders are admitted.
     pub(crate) fn may_be_member(&self, from: Id, handshake: &Handshake) -> bool {
         let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
-        let may_have_joined = handshake.address.is_some() && handshake.state.has_log;
-        self.knows(from) || self.removed.contains(&from) || is_other && has_room && may_have_joined
+        self.knows(from) || self.removed.contains(&from) || is_other && has_room && handshake.address.is_some()
     }
 
     /// Accepts or rejects a peer's handshake, and returns the answer to send.

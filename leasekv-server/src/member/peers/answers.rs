@@ -23,9 +23,19 @@ impl Peers {
             history: self.history.clone(),
             state: self.status,
             log: self.log,
-            address: (self.is_configured || self.history.has_restarted()).then(|| self.address.clone()),
+            address: self.announces_address().then(|| self.address.clone()),
             lineage: self.lineage(),
         }
+    }
+
+    /// Whether the handshake has this member's address. That is so once its log has a configuration, and after a restart:
+    /// a member can stop before that entry reaches its disk, and come back at another address.
+    ///
+    /// A peer admits an unknown sender that has an address. With `--cluster` and a wrong `--id`, a server has the right
+    /// cluster ID without being a member. It never sees a term, and must not announce its address.
+    fn announces_address(&self) -> bool {
+        let is_member = self.has_derived_cluster || self.log.term > 0;
+        self.is_configured || self.history.has_restarted() && is_member
     }
 
     /// Handles a peer's answer to this member's handshake.

@@ -17,8 +17,7 @@ pub(crate) struct Handshake {
     pub state: Status,
     /// The sender's current term and last log index.
     pub log: LogEnd,
-    /// The sender's address. `None` during its first start, until its log contains a cluster configuration: the peers'
-    /// options name it until then. After a restart it may have moved, even if no configuration had reached its disk.
+    /// The sender's address; `None` while the sender is new, so that its peers use the address in their options.
     pub address: Option<String>,
     /// Shows the receiver whether the sender belongs to its cluster.
     pub lineage: Lineage,

@@ -46,6 +46,8 @@ pub(crate) struct Peers {
     pub(super) address: String,
     /// Whether this member's log records the cluster's membership.
     pub(super) is_configured: bool,
+    /// Whether the cluster ID in the connections' headers follows from the initial members' IDs, and not from `--cluster`.
+    pub(crate) has_derived_cluster: bool,
     /// The other members, by ID. May include a new member that has connected, but is not in the local configuration
     /// yet.
     pub(super) peers: BTreeMap<Id, Peer>,
@@ -116,6 +118,7 @@ impl Peers {
             removed: BTreeSet::new(),
             address,
             is_configured: false,
+            has_derived_cluster: false,
             peers,
             is_bootstrapped,
             awaits_all: false,

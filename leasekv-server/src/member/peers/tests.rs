@@ -599,22 +599,38 @@ fn a_peers_stamp_is_saved_within_a_second_and_at_once_after_its_restart() {
 }
 
 #[test]
-fn a_member_without_a_configuration_announces_its_address_from_its_second_start_on() {
-    let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1));
-    let mut announces = |two: &mut Member| two.link(&mut one) && one.peers.announced().any(|(id, ..)| id == two.id);
-    assert!(!announces(&mut two));
-    assert!(announces(&mut Member::start(2, &two.metadata, 2)));
+fn without_a_configuration_only_a_restarted_member_announces_its_address() {
+    let (new, used) = (Metadata::new(), Member::start(2, &Metadata::new(), 1).metadata);
+    for (metadata, has_derived_cluster, term, announces) in
+        [(&new, true, 1, false), (&used, true, 0, true), (&used, false, 1, true), (&used, false, 0, false)]
+    {
+        let mut two = Member::start(2, metadata, 2);
+        two.peers.has_derived_cluster = has_derived_cluster;
+        two.peers.set_log(LogEnd { term, index: 0 });
+        assert_eq!(two.peers.handshake().address.is_some(), announces, "{has_derived_cluster}, term {term}");
+    }
 }
 
 #[test]
-fn unknown_callers_need_an_address_and_a_log_and_are_admitted_up_to_twice_the_largest_cluster() {
+fn the_order_of_two_handshakes_of_a_process_does_not_matter_for_its_address() {
+    let early = Member::start(2, &Metadata::new(), 1).peers.handshake();
+    let late = Handshake { address: Some("two:1".to_owned()), ..early.clone() };
+    for handshakes in [[&early, &late], [&late, &early]] {
+        let mut one = Member::start(1, &Metadata::new(), 1);
+        for handshake in handshakes {
+            assert_eq!(one.peers.receive_handshake(Id(2), handshake).refusal, None);
+        }
+        assert!(one.peers.announced().any(|(id, address, _)| (id, address) == (Id(2), "two:1")));
+    }
+}
+
+#[test]
+fn unknown_callers_need_an_address_and_are_admitted_up_to_twice_the_largest_cluster() {
     let [mut one, new] = [1, 4].map(|id| Member::start(id, &Metadata::new(), 1));
-    let empty = Member::start(4, &new.metadata, 2).peers.handshake();
-    let new = new.with_log();
     let call = Handshake { address: Some("new:1".to_owned()), ..new.peers.handshake() };
     let anonymous = new.peers.handshake();
     for (from, handshake, expected) in
-        [(2, &anonymous, true), (4, &anonymous, false), (4, &empty, false), (4, &call, true), (1, &call, false)]
+        [(2, &anonymous, true), (4, &anonymous, false), (4, &call, true), (1, &call, false)]
     {
         assert_eq!(one.peers.may_be_member(Id(from), handshake), expected, "{from}: {handshake:?}");
     }

@@ -244,7 +244,8 @@ impl Node {
         let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
         let offered = if settings.holds_version { LogVersion::OLDEST_SERVED } else { LogVersion::LATEST };
         let peers = Peers::start(members, address, offered.number(), &metadata, now);
-        let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
+        let mut peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
+        peers.has_derived_cluster = identity.has_derived_cluster();
         info!("member {id} of cluster {:032x}", identity.cluster);
         let has_led = member.consensus().voted_for() == Some(id);
         let starts_until = clock.now() + if member.has_log() { RESTART_GRACE } else { FIRST_START_GRACE };

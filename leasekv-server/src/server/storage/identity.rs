@@ -199,6 +199,11 @@ impl Identity {
         Ok(Identity { id, cluster: settings.cluster.unwrap_or(cluster), seed, initial_members })
     }
 
+    /// Whether the cluster ID is the [derived one](derived_cluster).
+    pub(crate) fn has_derived_cluster(&self) -> bool {
+        self.cluster as u64 == self.seed
+    }
+
     /// Checks that `--peers` or `--members` gives the same member IDs as at the first start.
     ///
     /// Until the log has a configuration entry, these options define the voters. A member that is restarted without

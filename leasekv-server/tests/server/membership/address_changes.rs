@@ -1,5 +1,6 @@
 //! Tests in which a member restarts at a new address, or with options that contradict the membership on its disk.
 
+use crate::addresses::free_addresses;
 use crate::cluster::{Cluster, wait_until};
 
 fn restart_all(cluster: &mut Cluster) {
@@ -54,6 +55,18 @@ fn a_member_moves_by_a_restart_with_another_address() {
     wait_until("the name is listed", || cluster.run_member("list").contains(&name).then_some(()));
 }
 
+#[test]
+fn a_member_keeps_its_address_while_the_advertised_one_does_not_work() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    cluster.set_peers(&[]);
+    let follower = (cluster.leader() + 1) % 3;
+    cluster.terminate(follower);
+    cluster.restart_with(follower, &["--advertise", &free_addresses(1)[0].to_string()]);
+    // The first check has the member apply a write. The second sees whatever the leader has stored by then.
+    cluster.assert_works();
+    cluster.assert_works();
+}
+
 /// The old format stores no members, like the log of a member that has stopped right after its cluster was founded.
 #[test]
 fn a_member_moves_before_its_log_lists_the_members() {
@@ -67,6 +80,37 @@ fn a_member_moves_before_its_log_lists_the_members() {
     cluster.set_peers(&[0, 1, 2].map(|position| cluster.address(position)));
     cluster.restart(2);
     cluster.await_latest_format(2);
+    cluster.assert_works();
+}
+
+#[test]
+fn a_founder_moves_before_the_first_election() {
+    let (mut cluster, addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
+    cluster.set_peers(&addresses);
+    addresses.into_iter().for_each(|address| _ = cluster.add(address));
+    cluster.restart(2);
+    cluster.await_log(2, "listening on");
+    cluster.terminate(2);
+    cluster.restart(0);
+    cluster.restart(1);
+    cluster.relocate(2);
+    cluster.set_peers(&[0, 1, 2].map(|position| cluster.address(position)));
+    cluster.restart(2);
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
+    cluster.assert_works();
+}
+
+#[test]
+fn a_server_with_the_clusters_id_but_an_unknown_member_id_is_refused_at_each_start() {
+    let mut cluster = Cluster::with_data(3, &["--cluster", "abc"]);
+    let unknown = cluster.add(free_addresses(1)[0]);
+    cluster.set_peers(&[0, 1, 2, unknown].map(|position| cluster.address(position)));
+    let refusals = |cluster: &Cluster| cluster.log(unknown).matches("there is no other member 0004").count();
+    for start in 1..=2 {
+        cluster.restart(unknown);
+        wait_until("all members refuse it", || (refusals(&cluster) >= 3 * start).then_some(()));
+        cluster.terminate(unknown);
+    }
     cluster.assert_works();
 }
 
