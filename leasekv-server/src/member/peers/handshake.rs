@@ -17,7 +17,7 @@ pub(crate) struct Handshake {
     pub state: Status,
     /// The sender's current term and last log index.
     pub log: LogEnd,
-    /// The sender's address; `None` while the sender is new, so that its peers use the address in their options.
+    /// The sender's address; `None` if it does not announce one yet: see `Peers::announces_address`.
     pub address: Option<String>,
     /// Shows the receiver whether the sender belongs to its cluster.
     pub lineage: Lineage,

@@ -199,7 +199,7 @@ impl Identity {
         Ok(Identity { id, cluster: settings.cluster.unwrap_or(cluster), seed, initial_members })
     }
 
-    /// Whether the cluster ID is the [derived one](derived_cluster).
+    /// Whether the cluster ID is the [derived one](derived_cluster), whose low 64 bits are the seed.
     pub(crate) fn has_derived_cluster(&self) -> bool {
         self.cluster as u64 == self.seed
     }

@@ -3,6 +3,13 @@
 use crate::addresses::free_addresses;
 use crate::cluster::{Cluster, wait_until};
 
+/// Runs a server until its start is recorded on disk. It tries to reach its peers only after that.
+fn start_and_stop_alone(cluster: &mut Cluster, position: usize) {
+    cluster.restart(position);
+    cluster.await_log(position, "no link to member");
+    cluster.terminate(position);
+}
+
 fn restart_all(cluster: &mut Cluster) {
     let positions: Vec<usize> = cluster.running().collect();
     positions.iter().for_each(|position| cluster.kill(*position));
@@ -71,8 +78,7 @@ fn a_member_keeps_its_address_while_the_advertised_one_does_not_work() {
 #[test]
 fn a_member_moves_before_its_log_lists_the_members() {
     let mut cluster = Cluster::unpacked("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[]);
-    cluster.restart(2);
-    cluster.terminate(2);
+    start_and_stop_alone(&mut cluster, 2);
     cluster.restart(0);
     cluster.restart(1);
     cluster.submit_with_retries(&["SET", "first", "kept"]);
@@ -88,9 +94,7 @@ fn a_founder_moves_before_the_first_election() {
     let (mut cluster, addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
     cluster.set_peers(&addresses);
     addresses.into_iter().for_each(|address| _ = cluster.add(address));
-    cluster.restart(2);
-    cluster.await_log(2, "listening on");
-    cluster.terminate(2);
+    start_and_stop_alone(&mut cluster, 2);
     cluster.restart(0);
     cluster.restart(1);
     cluster.relocate(2);
