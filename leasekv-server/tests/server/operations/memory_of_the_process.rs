@@ -123,6 +123,48 @@ fn without_a_limit_for_the_keys_writes_get_oom_when_the_process_is_full() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_full_process_still_answers_reads_of_a_few_hundred_kilobytes() {
+    let mut cluster = limited(1);
+    restart_under(LIMIT, &mut cluster, &["--max-memory", "0"]);
+    assert_healthy(&cluster);
+    let mut client = cluster.patient_client();
+    for line in ["SET small# 1", "SADD set #", "ZADD ranks # #", "RPUSH list #", "HSET hash # #"] {
+        pipeline(&mut client, line, 12_000);
+    }
+    let mut fill = |part| pipeline(&mut client, &format!("SETRANGE k{part}-# 19999 x"), 100);
+    assert!((0..300).any(|part| matches!(fill(part)[99], Value::Error(_))), "the process gets full");
+    for line in ["KEYS small*", "SORT list", "SUNION set set", "ZUNION 2 ranks set", "HRANDFIELD hash -12000"] {
+        for _ in 0..10 {
+            assert_eq!(client.submit_line(line).into_list().len(), 12_000, "{line}");
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn repeated_requests_do_not_use_up_the_address_space() {
+    const ROUNDS: usize = 1_000;
+    let cluster = limited(1);
+    let mapped_bytes = || {
+        let status = fs::read_to_string(format!("/proc/{}/status", cluster.process_ids()[0])).expect("it runs");
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
+        kib.and_then(|it| it.trim().parse::<usize>().ok()).expect("a size") << 10
+    };
+    let mut client = cluster.patient_client();
+    client.submit_line("SETRANGE long 1200000 x");
+    let mut repeat = |rounds| {
+        for line in ["GETRANGE long 1 100000", "GETRANGE long 1 600000", "GET long"] {
+            (0..rounds).for_each(|_| assert!(matches!(client.submit_line(line), Value::Bulk(_))));
+        }
+    };
+    repeat(10);
+    let before = mapped_bytes();
+    repeat(ROUNDS);
+    wait_until("the replies have left nothing", || (mapped_bytes() < before + 8 * MIB).then_some(()));
+}
+
+#[test]
 fn a_member_with_peers_warns_of_a_limit_for_keys_that_the_machine_cannot_hold() {
     let mut cluster = Cluster::with_data(2, &["--max-memory", "1000000gb"]);
     cluster.await_log(0, "--max-memory is more than half of the memory limit");
