@@ -355,6 +355,8 @@ pub(super) struct Guard {
     reached: Cell<Option<Limit>>,
     /// The room of the process at the first check of it.
     first_room: Cell<Option<isize>>,
+    /// The sum of what the request has asked room for; `usize::MAX` once it has written.
+    asked_bytes: Cell<usize>,
     /// The length of the reply at the last check of it, in whole MiB.
     reply_mib: Cell<usize>,
 }
@@ -366,6 +368,7 @@ impl Guard {
             started: Cell::new(None),
             reached: Cell::new(None),
             first_room: Cell::new(None),
+            asked_bytes: Cell::new(0),
             reply_mib: Cell::new(0),
         }
     }
@@ -401,13 +404,23 @@ impl Guard {
         }
     }
 
+    /// Notes that the request runs a write. That copies old values to be able to undo it, without asking for room.
+    pub(super) fn note_write(&self) {
+        self.asked_bytes.set(usize::MAX);
+    }
+
     /// Fails if the process has no room for `more_bytes`, unless the request has taken little so far.
+    ///
+    /// The room also falls because of other threads, and in large steps when the allocator maps memory in advance. So a
+    /// request has taken what the room has fallen by, but at most what it has asked for.
     pub(super) fn check_room(&self, more_bytes: usize) -> Result<(), Error> {
+        self.asked_bytes.update(|bytes| bytes.saturating_add(more_bytes));
         let is_reached = self.limits.process.as_ref().is_some_and(|process| {
             let room = process.room(more_bytes.max(LONG_ALLOCATION_BYTES), true);
             let first_room = self.first_room.get().unwrap_or(room);
             self.first_room.set(Some(first_room));
-            !is_within(more_bytes, room) && more_bytes.saturating_add_signed(first_room - room) > ALWAYS_ALLOWED_BYTES
+            let needed = more_bytes.saturating_add_signed(first_room - room).min(self.asked_bytes.get());
+            !is_within(more_bytes, room) && needed > ALWAYS_ALLOWED_BYTES
         });
         self.check(Limit::ProcessMemory, is_reached)
     }
@@ -478,6 +491,7 @@ mod tests {
             let fits = |bytes| {
                 let (guard, room) = measured(first_mib);
                 guard.check_room(0).expect("it has taken nothing");
+                guard.note_write();
                 room.store(later_mib, Relaxed);
                 guard.check_room(bytes).is_ok()
             };

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
 
 use super::trial_tests::{commit, limited, run, spec_of};
 use crate::redis::keyspace::Keyspace;
-use crate::redis::request_limits::KeyCapacity;
+use crate::redis::request_limits::{KeyCapacity, ProcessMemory};
 use crate::redis::{Protocol, Reply, RequestLimits};
 
 /// Requests, each with the number of thresholds that it may pass. Those with 3 are never refused.
@@ -88,5 +88,47 @@ fn a_removal_that_cannot_be_undone_is_deferred_and_not_refused() {
         assert_eq!(propose(&mut keyspace, KeyCapacity::UNLIMITED, line), None, "{line}");
         room.store(400, Relaxed);
         assert!(propose(&mut keyspace, KeyCapacity::UNLIMITED, line).is_some_and(|it| !it.starts_with('-')), "{line}");
+    }
+}
+
+/// A process without room, which has grown by another 5 MiB at each measurement.
+#[derive(Debug, Default)]
+struct Growing(AtomicIsize);
+
+impl ProcessMemory for Growing {
+    fn limit(&self) -> usize {
+        512 << 20
+    }
+
+    fn room(&self, _: usize, _: bool) -> isize {
+        self.0.fetch_sub(5 << 20, Relaxed)
+    }
+
+    fn room_for_short_values(&self, _: usize) -> Option<isize> {
+        None
+    }
+
+    fn release(&self) {}
+}
+
+#[test]
+fn the_growth_of_the_process_stops_large_reads_and_scripts_that_write_but_no_small_read() {
+    let mut keyspace = limited(RequestLimits::default());
+    let adding = "for\ti=1,12000\tdo\tredis.call('set',i,i)redis.call('sadd','set',i)redis.call('rpush','list',i)end";
+    assert_eq!(run(&mut keyspace, &format!("eval {adding} 0")), "$-1");
+    run(&mut keyspace, "setrange long 1100000 x");
+    for (line, is_refused) in [
+        ("keys *", false),
+        ("sort list", false),
+        ("sunion set set", false),
+        ("mget long long long", false),
+        ("eval_ro return(#redis.call('keys','*')) 0", false),
+        ("mget long long long long long long long long", true),
+        ("eval for\ti=1,9\tdo\tredis.call('lpop','list')end 0", true),
+    ] {
+        keyspace.set_process_memory(Some(Arc::new(Growing::default())), false);
+        let reply = run(&mut keyspace, line);
+        assert_eq!(reply.starts_with('-'), is_refused, "{line}: {reply:.99}");
+        assert_eq!(reply.starts_with("-OOM"), is_refused, "{line}: {reply:.99}");
     }
 }

@@ -494,6 +494,7 @@ impl Trial<'_> {
         guard.check(Limit::Outcome, logged > guard.limits().outcome_bytes)?;
         let is_over = self.held_bytes() + more_bytes > guard.limits().working_bytes();
         guard.check(Limit::WorkingMemory, is_over)?;
+        guard.note_write();
         // The messages are copied when the outcome is applied.
         guard.check_room(more_bytes + self.usage.published_bytes)
     }
