@@ -15,7 +15,7 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::ptr;
 
 use mimalloc::MiMalloc;
-use mimalloc::sys::mi_is_in_heap_region;
+use mimalloc::sys::mi_any_heap_contains;
 
 // SAFETY: `allocator.c` defines it as a `size_t`, and changes it only before `main`.
 unsafe extern "C" {
@@ -32,7 +32,7 @@ fn is_long(bytes: usize) -> bool {
 /// Whether `block`, of `bytes`, is from the C library.
 fn is_mapped(block: *mut u8, bytes: usize) -> bool {
     // SAFETY: The function takes any address.
-    is_long(bytes) && !unsafe { mi_is_in_heap_region(block.cast()) }
+    is_long(bytes) && !unsafe { mi_any_heap_contains(block.cast()) }
 }
 
 /// Calls `map` for a long block, and `in_arena` for a short one or if that fails.
