@@ -1,17 +1,63 @@
-//! The program `leasekv-server`. The library's module `program` has all but its allocator.
+//! The program `leasekv-server`, with its allocator. The library's module `program` has the rest.
 
-use std::alloc::System;
+use std::alloc::{GlobalAlloc, Layout};
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use allocator::Allocator;
+use mimalloc::MiMalloc;
+use mimalloc::sys::mi_option_arena_max_object_size as MAX_KIB_IN_ARENA;
 
-mod allocator;
-
-/// Lua allocates through it, too. AddressSanitizer sees only the blocks of the system's allocator.
+/// Lua allocates through it, too. Unlike glibc's, it can return memory to the system without locking the heap.
+/// `allocator.c` has its early settings. AddressSanitizer sees only the blocks of the system's allocator.
 #[cfg_attr(not(sanitized), global_allocator)]
 #[cfg_attr(sanitized, allow(dead_code))]
-static ALLOCATOR: Allocator<System> = Allocator(System);
+static ALLOCATOR: Allocator = Allocator;
+
+/// mimalloc, with a second attempt at an allocation that fails.
+///
+/// Under `ulimit`, each long block gets a mapping of its own. The *arenas*, which hold the short blocks, are never
+/// unmapped. They may take the whole limit although much of them is free, and a follower cannot refuse an entry. So a
+/// long block goes into an arena if it cannot be mapped.
+struct Allocator;
+
+impl Allocator {
+    #[inline]
+    fn attempt(allocate: impl Fn() -> *mut u8) -> *mut u8 {
+        let block = allocate();
+        if block.is_null() { Allocator::in_arena(allocate) } else { block }
+    }
+
+    #[cold]
+    fn in_arena(allocate: impl Fn() -> *mut u8) -> *mut u8 {
+        static CHANGING_OPTION: Mutex<()> = Mutex::new(());
+        let (_lock, usual) = (CHANGING_OPTION.lock(), mimalloc::option_get(MAX_KIB_IN_ARENA));
+        mimalloc::option_set(MAX_KIB_IN_ARENA, 1 << 20);
+        let block = allocate();
+        mimalloc::option_set(MAX_KIB_IN_ARENA, usual);
+        block
+    }
+}
+
+// SAFETY: Each method passes its arguments on. An attempt that fails changes nothing, so it can be repeated.
+#[allow(unsafe_code)]
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        Allocator::attempt(|| unsafe { MiMalloc.alloc(layout) })
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        Allocator::attempt(|| unsafe { MiMalloc.alloc_zeroed(layout) })
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        Allocator::attempt(|| unsafe { MiMalloc.realloc(block, layout, new_size) })
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
 
 /// How often a server returns its free memory to the system.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);

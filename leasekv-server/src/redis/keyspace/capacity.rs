@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Keyspace;
 use super::storage::Replicated;
-use crate::redis::request_limits::ProcessMemory;
+use crate::redis::request_limits::{LONG_ALLOCATION_BYTES, ProcessMemory};
 
 /// The keys do not fit into the memory limit. The share of their encoding that did fit gives the size that they need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,10 @@ impl Keyspace {
     /// If the process has begun to use its reserve, frees all garbage and defragments the keys at once. It does so again
     /// only after the process has grown by a 32nd of its limit, so that passes which gain nothing are few.
     pub(crate) fn reclaim(&mut self) {
+        // Under `ulimit`, long values can need the garbage's address space while little is resident.
+        if self.has_garbage() && self.process().is_some_and(|it| it.room(LONG_ALLOCATION_BYTES, false) < 0) {
+            self.free_all_garbage();
+        }
         let Some(process) = self.process().filter(|it| it.room(0, false) < 0).cloned() else {
             return;
         };

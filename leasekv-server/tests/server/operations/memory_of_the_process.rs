@@ -213,6 +213,25 @@ fn a_short_pipeline_of_long_values_gets_oom_and_the_members_restart() {
     assert_eq!(cluster.submit_with_retries(&["SET", "new", "1"]), Value::ok());
 }
 
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_start_replays_long_values_into_the_memory_of_flushed_short_ones() {
+    let mut cluster = Cluster::with_data(1, &[&[STANDALONE], LONG_REQUESTS].concat());
+    let mut client = cluster.patient_client();
+    for length in [8_000, 100_000] {
+        assert_eq!(client.submit(&["FLUSHALL", "SYNC"]).text(), "OK");
+        for part in 0..25 {
+            pipeline(&mut client, &format!("SETRANGE k{part}-# {} x", length - 1), 10_000_000 / length);
+        }
+    }
+    // A start replays only the entries that a later one shows to be committed.
+    cluster.submit_with_retries(&["DEL", "k0-0"]);
+    restart_under(LIMIT, &mut cluster, &[]);
+    assert_healthy(&cluster);
+    assert_eq!(cluster.submit_with_retries(&["DBSIZE"]), Value::Integer(2_499));
+    assert_eq!(cluster.submit_with_retries(&["STRLEN", "k24-99"]), Value::Integer(100_000));
+}
+
 /// Only the leader can refuse a write, and its process may have more room than a follower's.
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
