@@ -80,10 +80,6 @@ impl Keyspace {
     /// If the process has begun to use its reserve, frees all garbage and defragments the keys at once. It does so again
     /// only after the process has grown by a 32nd of its limit, so that passes which gain nothing are few.
     pub(crate) fn reclaim(&mut self) {
-        // Under `ulimit`, long values can need the garbage's address space while little is resident.
-        if self.has_garbage() && self.process().is_some_and(|it| it.room(LONG_ALLOCATION_BYTES, false) < 0) {
-            self.free_all_garbage();
-        }
         let Some(process) = self.process().filter(|it| it.room(0, false) < 0).cloned() else {
             return;
         };
@@ -100,8 +96,20 @@ impl Keyspace {
         }
     }
 
+    /// Under `ulimit`, the address space can run out while little is resident. Long values then need the garbage's memory.
+    fn free_garbage_for_long_values(&mut self) {
+        let lacks_address_space =
+            |it: &Arc<dyn ProcessMemory>| it.room(LONG_ALLOCATION_BYTES, false) < it.room(0, false).min(0);
+        if !self.local.garbage.is_empty() && self.process().is_some_and(lacks_address_space) {
+            while !self.local.garbage.is_empty() {
+                self.free_some();
+            }
+        }
+    }
+
     /// Whether the system would kill the process for `wanted` more bytes, even after a [`reclaim`](Self::reclaim).
     pub(crate) fn is_out_of_memory(&mut self, wanted: usize) -> bool {
+        self.free_garbage_for_long_values();
         let is_exhausted = |keyspace: &Keyspace| keyspace.process().is_some_and(|it| it.is_exhausted(wanted));
         is_exhausted(self) && {
             self.reclaim();
