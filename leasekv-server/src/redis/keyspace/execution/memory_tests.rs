@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
 
 use super::trial_tests::{commit, limited, run, spec_of};
 use crate::redis::keyspace::Keyspace;
-use crate::redis::request_limits::{KeyCapacity, ProcessMemory};
+use crate::redis::request_limits::{KeyCapacity, LONG_ALLOCATION_BYTES, ProcessMemory};
 use crate::redis::{Protocol, Reply, RequestLimits};
 
 /// Requests, each with the number of thresholds that it may pass. Those with 3 are never refused.
@@ -124,11 +124,45 @@ fn the_growth_of_the_process_stops_large_reads_and_scripts_that_write_but_no_sma
         ("mget long long long", false),
         ("eval_ro return(#redis.call('keys','*')) 0", false),
         ("mget long long long long long long long long", true),
+        ("eval_ro for\ti=1,40\tdo\tredis.call('keys','*')end 0", true),
         ("eval for\ti=1,9\tdo\tredis.call('lpop','list')end 0", true),
     ] {
         keyspace.set_process_memory(Some(Arc::new(Growing::default())), false);
         let reply = run(&mut keyspace, line);
         assert_eq!(reply.starts_with('-'), is_refused, "{line}: {reply:.99}");
         assert_eq!(reply.starts_with("-OOM"), is_refused, "{line}: {reply:.99}");
+    }
+}
+
+#[test]
+fn garbage_is_freed_in_steps_unless_the_address_space_is_short() {
+    /// A process with 100 MiB of room for short allocations, and so many MiB for long ones.
+    #[derive(Debug)]
+    struct Mapped(isize);
+
+    impl ProcessMemory for Mapped {
+        fn limit(&self) -> usize {
+            512 << 20
+        }
+
+        fn room(&self, wanted: usize, _: bool) -> isize {
+            if wanted < LONG_ALLOCATION_BYTES { 100 << 20 } else { self.0 << 20 }
+        }
+
+        fn room_for_short_values(&self, _: usize) -> Option<isize> {
+            None
+        }
+
+        fn release(&self) {}
+    }
+
+    let mut keyspace = limited(RequestLimits::default());
+    run(&mut keyspace, "eval for\ti=1,12000\tdo\tredis.call('set',i,i)end 0");
+    assert_eq!(run(&mut keyspace, "flushall"), "+OK");
+    let full_cgroup: Arc<dyn ProcessMemory> = Arc::new(AtomicIsize::new(-1));
+    for (process, keeps_garbage) in [(full_cgroup, true), (Arc::new(Mapped(1)), true), (Arc::new(Mapped(-1)), false)] {
+        keyspace.set_process_memory(Some(Arc::clone(&process)), false);
+        assert!(!keyspace.is_out_of_memory(0));
+        assert_eq!(keyspace.has_garbage(), keeps_garbage, "{process:?}");
     }
 }
