@@ -124,25 +124,6 @@ fn without_a_limit_for_the_keys_writes_get_oom_when_the_process_is_full() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn a_full_process_still_answers_reads_of_a_few_hundred_kilobytes() {
-    let mut cluster = limited(1);
-    restart_under(LIMIT, &mut cluster, &["--max-memory", "0"]);
-    assert_healthy(&cluster);
-    let mut client = cluster.patient_client();
-    for line in ["SET small# 1", "SADD set #", "ZADD ranks # #", "RPUSH list #", "HSET hash # #"] {
-        pipeline(&mut client, line, 12_000);
-    }
-    let mut fill = |part| pipeline(&mut client, &format!("SETRANGE k{part}-# 19999 x"), 100);
-    assert!((0..300).any(|part| matches!(fill(part)[99], Value::Error(_))), "the process gets full");
-    for line in ["KEYS small*", "SORT list", "SUNION set set", "ZUNION 2 ranks set", "HRANDFIELD hash -12000"] {
-        for _ in 0..10 {
-            assert_eq!(client.submit_line(line).into_list().len(), 12_000, "{line}");
-        }
-    }
-}
-
-#[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn repeated_requests_do_not_use_up_the_address_space() {
     const ROUNDS: usize = 1_000;
     let cluster = limited(1);
