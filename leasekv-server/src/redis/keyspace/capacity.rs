@@ -96,7 +96,8 @@ impl Keyspace {
         }
     }
 
-    /// Under `ulimit`, the address space can run out while little is resident. Long values then need the garbage's memory.
+    /// Frees all deleted data at once if `ulimit` leaves no room for a new mapping. Long values must then go into the memory
+    /// of deleted short ones. Only under `ulimit` is there less room for a long allocation than for a short one.
     fn free_garbage_for_long_values(&mut self) {
         let lacks_address_space =
             |it: &Arc<dyn ProcessMemory>| it.room(LONG_ALLOCATION_BYTES, false) < it.room(0, false).min(0);

@@ -205,7 +205,7 @@ fn a_start_replays_long_values_into_the_memory_of_flushed_short_ones() {
             pipeline(&mut client, &format!("SETRANGE k{part}-# {} x", length - 1), 10_000_000 / length);
         }
     }
-    // A start replays only the entries that a later one shows to be committed.
+    // This entry stores that the earlier ones are committed, so the start replays them.
     cluster.submit_with_retries(&["DEL", "k0-0"]);
     restart_under(LIMIT, &mut cluster, &[]);
     assert_healthy(&cluster);
