@@ -34,7 +34,7 @@ fn last_release() -> PathBuf {
     program_of(COMMITS.split_whitespace().next_back().expect("a release"))
 }
 
-/// Returns the path of a release's server: the one in a variable such as `LEASEKV_RELEASE_5bad83a9`, or else one that is
+/// Returns the path of a release's server: the one in a variable such as `LEASEKV_RELEASE_052300a0`, or else one that is
 /// built from the Git history.
 fn program_of(commit: &str) -> PathBuf {
     static BUILDING: Mutex<()> = Mutex::new(());
