@@ -69,7 +69,8 @@ pub(super) struct Core<C> {
 
     /// The leader of this term, if it is known and not suspected to have failed.
     pub leader: Option<Id>,
-    /// Whether links are like TCP connections; see `links.rs`. Each policy that follows has its own predicate below.
+    /// Whether links are like TCP connections; see `server/links.rs`. Each policy that follows has its own
+    /// predicate below.
     pub has_reliable_links: bool,
     /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
     leader_commit: (Time, Index),

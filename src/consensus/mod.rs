@@ -35,7 +35,7 @@
 //! committed anything that a read could miss. Elections need not wait for a lease. `lease.rs` has the proof.
 //!
 //! Heartbeats do not renew the lease, so an idle leader loses it. Without a lease, a read waits for a new entry to
-//! commit (`kv/reads.rs`), or in the server for a round of empty appends (`rounds.rs`).
+//! commit (`kv/reads.rs`), or in the server for a round of empty appends (`server/rounds.rs`).
 //!
 //! # Other departures from the paper
 //!
@@ -62,7 +62,6 @@
 //! | --- | --- |
 //! | [`node`] | the state machine's interface: inputs, outputs, changes of term and role |
 //! | `core` | state that a replica has in every role |
-//! | `busy` | keep-alives and timeouts for a caller whose own work can take long |
 //! | [`view`] | read-only access to the state |
 //! | [`durable`] | state that must be on stable storage, and messages that wait for it |
 //! | [`image`] | a model of the stored state, for simulations and checks |
@@ -70,29 +69,24 @@
 //! | `replication` | sending entries to all followers, and handling their acknowledgements (§5.3) |
 //! | [`log`], [`term_starts`], `queue` | the entries, when each one was added to this log, and the commit index |
 //! | [`snapshot`], `compaction` | snapshots, and removing the entries that they cover |
-//! | `links` | sending each entry only once, over links such as TCP |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
-//! | `rounds` | confirming reads without a lease, by empty appends or by a follower's own request |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
-//! | [`configuration`] | log entries that set the membership and the lease duration |
 //! | [`options`] | all constants, with their units, reasons and constraints |
 //! | `mistakes` | classic bugs that tests can switch on. To read the algorithm, skip each line or branch with `makes(…)` |
 //! | [`fingerprint`] | hashes of the state for the model checker |
 //! | [`entry`], [`message`], [`types`], [`time`] | basic data types |
 //! | [`bytes`] | serialization of byte fields |
+//! | `server` | what only the Redis server needs, such as changes of the [`configuration`]; the course runs none of it |
 
-mod busy;
 pub mod bytes;
 mod compaction;
-pub mod configuration;
 mod core;
 pub mod durable;
 pub mod entry;
 pub mod fingerprint;
 pub mod image;
 mod lease;
-mod links;
 pub mod log;
 pub mod members;
 pub mod message;
@@ -102,7 +96,7 @@ pub mod options;
 mod queue;
 mod replication;
 mod role;
-mod rounds;
+mod server;
 pub mod snapshot;
 pub mod term_starts;
 pub mod time;
@@ -112,16 +106,16 @@ pub mod view;
 
 pub use self::core::Envelope;
 pub use compaction::Compactor;
-pub use configuration::{Change, Configuration};
 pub use durable::{HardState, Restored, Write};
 pub use entry::{Command, Entry, Payload};
 pub use members::Members;
 pub use message::{Body, Message};
 pub use node::{Consensus, NotLeader};
 pub use options::{Options, Storage};
-pub use replication::catching_up::FollowerLag;
 pub(crate) use replication::progress::{Progress, State};
-pub use rounds::ReadIndexRequest;
+pub use server::catching_up::FollowerLag;
+pub use server::configuration::{self, Change, Configuration};
+pub use server::rounds::ReadIndexRequest;
 pub use time::Time;
 pub use types::{Incarnation, Index, LogId, Term};
 pub use view::RoleName;

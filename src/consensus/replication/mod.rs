@@ -17,22 +17,16 @@
 //! | [`progress`] | leader: the state of one follower, and when to send something to it |
 //! | [`contact`] | leader: whether one follower responds |
 //! | [`transfer`] | leader: a snapshot that is being sent to one follower |
-//! | [`catching_up`] | leader: the log that is kept for followers during and after a snapshot; used only by the server |
-//! | [`pipeline`] | leader: the unacknowledged parts of a snapshot on a reliable link |
-//! | [`window`] | leader: the unacknowledged appends on a reliable link |
 //! | [`round_trips`] | leader: measured round-trip times |
 //! | `fingerprint` | hashes of the state for the model checker |
 
-pub(super) mod catching_up;
 mod contact;
 mod fingerprint;
 mod forwarding;
 pub(super) mod installing;
-mod pipeline;
 pub(super) mod progress;
 pub(super) mod receipts;
 pub(super) mod replicator;
 pub(super) mod round_trips;
 pub(super) mod storing;
 pub(super) mod transfer;
-mod window;

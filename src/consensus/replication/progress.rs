@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::contact::Contact;
 use super::transfer::SnapshotTransfer;
-use super::window::Window;
 use crate::consensus::log::Log;
 use crate::consensus::options::Limits;
+use crate::consensus::server::window::Window;
 use crate::consensus::time::Time;
 use crate::consensus::types::{Index, LogId};
 

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use super::pipeline::Pipeline;
 use crate::consensus::message::{SnapshotPart, SnapshotResponse};
+use crate::consensus::server::pipeline::Pipeline;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::time::Time;
 use crate::consensus::types::LogId;
@@ -30,7 +30,7 @@ pub(crate) struct SnapshotTransfer {
     /// The number of items that were sent at least once.
     pub(super) sent_items: u64,
     /// Their size.
-    pub(super) sent_bytes: usize,
+    pub(in crate::consensus) sent_bytes: usize,
 }
 
 /// What a follower's response says about the parts that it was sent.

@@ -34,7 +34,7 @@
 //! A write that is expected to change nothing begins as such a read: see `guesses`.
 //!
 //! With three voters, a voting follower and the leader are a quorum, so the request is itself the confirmation
-//! (`consensus/rounds.rs`). The leader's own requests, a learner's, and all in a larger cluster wait for a round.
+//! (`consensus/server/rounds.rs`). The leader's own requests, a learner's, and all in a larger cluster wait for a round.
 //!
 //! | module | contents |
 //! | --- | --- |

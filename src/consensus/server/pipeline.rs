@@ -17,42 +17,42 @@ const MIN_PARTS: usize = 4;
 const MAX_PARTS: usize = 1_024;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SentPart {
-    pub(super) end: u64,
-    pub(super) sent_at: Time,
+pub(in crate::consensus) struct SentPart {
+    pub(in crate::consensus) end: u64,
+    pub(in crate::consensus) sent_at: Time,
     bytes: usize,
     is_last: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Pipeline {
+pub(in crate::consensus) struct Pipeline {
     /// The unacknowledged parts, oldest first.
-    pub(super) parts: VecDeque<SentPart>,
+    pub(in crate::consensus) parts: VecDeque<SentPart>,
     max_bytes: usize,
 }
 
 impl Pipeline {
-    pub(super) fn new(limits: &Limits) -> Pipeline {
+    pub(in crate::consensus) fn new(limits: &Limits) -> Pipeline {
         Pipeline { parts: VecDeque::new(), max_bytes: limits.max_append_bytes }
     }
 
-    pub(super) fn part_bytes(&self) -> usize {
+    pub(in crate::consensus) fn part_bytes(&self) -> usize {
         MAX_PART_BYTES.min(self.max_bytes / MIN_PARTS)
     }
 
     /// The position after the last item in flight.
-    pub(super) fn end(&self) -> Option<u64> {
+    pub(in crate::consensus) fn end(&self) -> Option<u64> {
         self.parts.back().map(|part| part.end)
     }
 
     /// Whether a further part exists, and may be sent without waiting for a response.
-    pub(super) fn takes_part(&self) -> bool {
+    pub(in crate::consensus) fn takes_part(&self) -> bool {
         let bytes: usize = self.parts.iter().map(|part| part.bytes).sum();
         let has_room = bytes + self.part_bytes() <= self.max_bytes && self.parts.len() < MAX_PARTS;
         has_room && !self.parts.back().is_some_and(|part| part.is_last)
     }
 
-    pub(super) fn note_sent(&mut self, part: &SnapshotPart) {
+    pub(in crate::consensus) fn note_sent(&mut self, part: &SnapshotPart) {
         let SnapshotPart { end, sent_at, .. } = *part;
         self.parts.push_back(SentPart { end, sent_at, bytes: part.items.len(), is_last: part.whole.is_some() });
     }
@@ -61,7 +61,7 @@ impl Pipeline {
     ///
     /// Messages arrive in order, so a part is lost if the follower lacks it when it answers a later message. It ignores
     /// all parts after a gap. Its responses to those echo times before the resent parts, so they cause no second resend.
-    pub(super) fn note_response(&mut self, response: &SnapshotResponse) -> bool {
+    pub(in crate::consensus) fn note_response(&mut self, response: &SnapshotResponse) -> bool {
         self.parts.retain(|part| part.is_last || part.end > response.have);
         let is_lost = self.parts.front().is_some_and(|part| part.sent_at < response.sent_at);
         if is_lost {

@@ -46,12 +46,12 @@
 //! - A request for any read but the asker's earlier ones. It may have been on its way while the asker voted for a later
 //!   leader, so it says nothing about a read that arrived elsewhere meanwhile.
 
-use super::entry::Command;
-use super::mistakes::Mistake;
-use super::node::Consensus;
-use super::role::Role;
-use super::time::Time;
-use super::types::Incarnation;
+use crate::consensus::entry::Command;
+use crate::consensus::mistakes::Mistake;
+use crate::consensus::node::Consensus;
+use crate::consensus::role::Role;
+use crate::consensus::time::Time;
+use crate::consensus::types::Incarnation;
 use crate::id::Id;
 
 /// A ReadIndex request that the leader has received. The caller sends these requests and their answers.

@@ -8,13 +8,13 @@
 //!
 //! A caller that never works for long needs none of this.
 
-use super::core::Envelope;
-use super::entry::Command;
-use super::message::{AppendResponse, Body};
-use super::node::Consensus;
-use super::replication::receipts;
-use super::role::Role;
-use super::time::Time;
+use crate::consensus::core::Envelope;
+use crate::consensus::entry::Command;
+use crate::consensus::message::{AppendResponse, Body};
+use crate::consensus::node::Consensus;
+use crate::consensus::replication::receipts;
+use crate::consensus::role::Role;
+use crate::consensus::time::Time;
 use crate::id::Id;
 
 impl<C: Command> Consensus<C> {

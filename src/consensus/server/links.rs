@@ -9,9 +9,9 @@
 //!
 //! Safety and progress do not depend on the links being reliable. Loss merely costs a round trip more.
 
-use super::entry::Command;
-use super::node::Consensus;
-use super::role::Role;
+use crate::consensus::entry::Command;
+use crate::consensus::node::Consensus;
+use crate::consensus::role::Role;
 use crate::id::Id;
 
 impl<C: Command> Consensus<C> {

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use ::log::warn;
 
-use super::progress::{Progress, State};
-use super::replicator::Replicator;
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
+use crate::consensus::replication::progress::{Progress, State};
+use crate::consensus::replication::replicator::Replicator;
 use crate::consensus::time::Time;
 use crate::consensus::types::{Index, LogId, Term};
 use crate::id::Id;

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::members::{MAX_MEMBERS, Members};
-use super::options::MAX_LEASE;
+use crate::consensus::members::{MAX_MEMBERS, Members};
+use crate::consensus::options::MAX_LEASE;
 use crate::id::Id;
 
 /// The maximum length of an address in bytes: a host name, a colon and a port.
@@ -163,7 +163,7 @@ impl Configuration {
     }
 
     /// An upper bound for the encoded size, in bytes.
-    pub(super) fn size_bound(&self) -> usize {
+    pub(in crate::consensus) fn size_bound(&self) -> usize {
         let seats = self.seats.values().map(|member| 20 + member.address.len());
         20 + seats.sum::<usize>() + 3 * self.removed.len()
     }
