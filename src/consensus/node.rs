@@ -4,7 +4,6 @@ use std::fmt;
 
 use ::log::{debug, error, info, warn};
 
-use super::configuration::Configuration;
 use super::core::{Core, Envelope};
 use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
@@ -31,7 +30,7 @@ use crate::id::Id;
 /// for a storage of your own.
 ///
 /// The caller's event loop repeats these steps whenever an input has arrived or the [`deadline`](Self::deadline) is
-/// reached. This file has the functions in the same order.
+/// reached.
 ///
 /// 1. Pass all inputs: [`receive`](Self::receive) for messages, [`on_durable`](Self::on_durable) for finished writes.
 /// 2. Call [`advance`](Self::advance) once, and apply the committed entries of the [`log`](Self::log).
@@ -162,20 +161,6 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
-    /// Tells a follower that `entry` is committed, if the caller has heard that from a leader before any append says so.
-    /// Has no effect unless the log holds that entry.
-    pub fn note_committed(&mut self, entry: LogId) {
-        if matches!(self.role, Role::Follower(_)) && self.core.log.id_at(entry.index) == Some(entry) {
-            self.core.commit_at_least(entry.index);
-        }
-    }
-
-    /// Accepts `peer` although it has restarted without its state. That is safe only if the caller has learned of the
-    /// restart while neither replica had a log.
-    pub fn accept_emptied(&mut self, peer: Id) {
-        self.core.forget_incarnation(peer);
-    }
-
     /// Tells a follower that its leader seems to have failed. The suspicion lasts until the leader is heard from again.
     pub fn suspect_leader(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
@@ -188,32 +173,6 @@ impl<C: Command> Consensus<C> {
         if let Role::Follower(follower) = &mut self.role {
             follower.hurry(&mut self.core);
         }
-    }
-
-    /// Sets whether this replica may take part in the first election of a new cluster, in which all logs are empty. The
-    /// default is `true`. The replica can follow an existing leader either way.
-    ///
-    /// Pass `false` until you know that no other member [has a log](Self::has_log). Otherwise, replicas that have lost
-    /// their disks could elect one of themselves, as if the cluster were new.
-    pub fn allow_bootstrap(&mut self, is_allowed: bool) {
-        let core = &mut self.core;
-        let is_changed = core.may_bootstrap != is_allowed;
-        core.may_bootstrap = is_allowed;
-        if is_changed && core.leader.is_none() && core.log.last() == LogId::default() {
-            self.role = Role::Follower(Follower::at_start(core));
-        }
-    }
-
-    /// Sets whether the caller has the state that the applied entries produce. The default is `true`. Without it, the
-    /// replica does not campaign. It still votes and stores entries, because those need only the log.
-    pub fn set_has_state(&mut self, has_state: bool) {
-        self.core.has_state = has_state;
-    }
-
-    /// Sets whether the caller has memory for more entries and parts of snapshots. The default is `true`. Otherwise such a
-    /// message only shows that the leader is alive, and the leader repeats its data as after any loss.
-    pub fn set_takes_data(&mut self, takes_data: bool) {
-        self.core.takes_data = takes_data;
     }
 
     /// Sets the current time without any other effect.
@@ -268,49 +227,6 @@ impl<C: Command> Consensus<C> {
             self.core.append(Payload::Noop);
         }
         Ok(())
-    }
-
-    /// Appends a configuration to the log. It is in force immediately.
-    ///
-    /// # Panics
-    ///
-    /// If [`may_configure`](Self::may_configure) is `false`, the configuration is invalid, it differs from the present
-    /// one in more than one voter, or this replica is not one of its voters.
-    pub fn propose_configuration(&mut self, next: Configuration) -> LogId {
-        match &mut self.role {
-            Role::Leader(leader) => leader.propose_configuration(&mut self.core, next),
-            _ => panic!("only a leader changes the configuration"),
-        }
-    }
-
-    /// Starts a leadership transfer: asks a fully caught-up voter to take over, and gives up the lease. Does nothing
-    /// unless this replica leads, has held a lease in this term, and has committed all its entries.
-    ///
-    /// Returns whether a voter was asked. That voter may still lose the election.
-    pub fn transfer_leadership(&mut self) -> bool {
-        match &mut self.role {
-            Role::Leader(leader) => leader.transfer_leadership(&mut self.core, None),
-            _ => false,
-        }
-    }
-
-    /// Like [`transfer_leadership`](Self::transfer_leadership), but asks no other voter than `successor`.
-    pub fn transfer_leadership_to(&mut self, successor: Id) -> bool {
-        match &mut self.role {
-            Role::Leader(leader) => leader.transfer_leadership(&mut self.core, Some(successor)),
-            _ => false,
-        }
-    }
-
-    /// Makes the leader step down, so that an ordinary election follows.
-    ///
-    /// Call this after a failed leadership transfer, which leaves the leader without a lease for the rest of its term.
-    pub fn step_down(&mut self) {
-        if self.is_leader() {
-            info!("stepping down in term {}", self.core.term);
-            self.core.leader = None;
-            self.change_role(Some(Transition::Follower));
-        }
     }
 
     /// Puts the messages that are due into the outbox, such as appends for newly proposed entries.
@@ -629,7 +545,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    fn become_follower(&mut self) {
+    pub(super) fn become_follower(&mut self) {
         self.change_role(Some(Transition::Follower));
     }
 

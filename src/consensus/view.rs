@@ -11,7 +11,6 @@ use super::options::Options;
 use super::replication::progress::Progress;
 use super::replication::replicator::{Replicator, is_far_behind};
 use super::role::Role;
-use super::role::leader::Leader;
 use super::time::Time;
 use super::types::{Incarnation, Index, LogId, Term};
 use crate::id::Id;
@@ -47,11 +46,6 @@ impl<C: Command> Consensus<C> {
 
     pub fn is_leader(&self) -> bool {
         self.core.is_leader()
-    }
-
-    /// Whether this replica leads and may change the configuration now.
-    pub fn may_configure(&self) -> bool {
-        self.is_leader() && Leader::may_configure(&self.core)
     }
 
     pub fn log(&self) -> &Log<C> {

@@ -29,6 +29,7 @@ const TARGETS: &[&str] = &[
     "leasekv::consensus::role::leader",
     "leasekv::consensus::role::voter",
     "leasekv::consensus::server::catching_up",
+    "leasekv::consensus::server::handover",
     "leasekv::course::directory",
     "leasekv::course::event_loop",
     "leasekv::course::mailbox",

@@ -1,4 +1,4 @@
-//! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, membership changes, and leadership transfer.
+//! The leader role: committing entries (Raft §5.3, §5.4.2), and the lease.
 //!
 //! There are two departures from Raft:
 //! - Each commit renews a lease, during which the leader serves reads on its own (`lease.rs`). A new leader commits
@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use ::log::info;
 
-use crate::consensus::configuration::Configuration;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
 use crate::consensus::lease::{self, Lease};
-use crate::consensus::message::{AppendResponse, Body};
+use crate::consensus::message::AppendResponse;
 use crate::consensus::mistakes::Mistake;
 use crate::consensus::replication::replicator::Replicator;
 use crate::consensus::timers::Timer;
@@ -106,59 +105,6 @@ impl Leader {
     /// The commit index as the next [`advance`](Self::advance) will leave it.
     pub(crate) fn next_commit<C: Command>(&self, core: &Core<C>) -> Index {
         self.committable(core, Index::ZERO).unwrap_or(core.log.commit_index())
-    }
-
-    /// Whether the membership may change now (thesis §4.1). There are two conditions:
-    /// - The previous change is committed.
-    /// - This leader has committed an entry in its own term (Ongaro's correction of 2015).
-    ///
-    /// Without them, two changes could be in progress at once, and their quorums might not overlap.
-    pub(crate) fn may_configure<C: Command>(core: &Core<C>) -> bool {
-        let (log, options) = (&core.log, &core.options);
-        let has_committed = core.is_of_this_term(log.commit_index());
-        let has_committed = has_committed || options.makes(Mistake::ChangeBeforeOwnCommit);
-        let is_last_change_committed = log.configuration_index() <= log.commit_index();
-        let is_last_change_committed = is_last_change_committed || options.makes(Mistake::OverlappingChanges);
-        options.members_change && has_committed && is_last_change_committed
-    }
-
-    /// Appends the configuration `next`, which may add or remove at most one voter. It must not remove this leader:
-    /// transfer the leadership first.
-    pub(crate) fn propose_configuration<C: Command>(&mut self, core: &mut Core<C>, next: Configuration) -> LogId {
-        assert!(Leader::may_configure(core), "no change is allowed now");
-        assert_eq!(next.check(), Ok(()));
-        let before = core.members.clone();
-        let id = core.append(Payload::Configuration(Box::new(next)));
-        core.apply_configuration();
-        let after = &core.members;
-        let all = before.voters().iter().chain(after.voters());
-        let changed = all.filter(|id| before.is_voter(**id) != after.is_voter(**id));
-        assert!(changed.count() <= 1, "one voter changes at a time");
-        assert!(after.is_voter(core.own_id()), "a leader is a voter");
-        self.replicator.update_followers(core);
-        id
-    }
-
-    /// Transfers the leadership: asks a voter that holds the whole log to start an election immediately (thesis §3.10).
-    /// This leader gives up its lease, so the successor need not wait for the lease to end. Returns whether a voter was
-    /// asked. If `wanted` names a voter, no other is asked.
-    pub(crate) fn transfer_leadership<C: Command>(&mut self, core: &mut Core<C>, wanted: Option<Id>) -> bool {
-        let last = core.log.last_index();
-        if !self.lease.was_held() || core.log.commit_index() < last {
-            return false;
-        }
-        let followers = self.replicator.followers();
-        let up_to_date = followers
-            .filter(|(id, _)| wanted.is_none_or(|wanted| wanted == *id))
-            .filter(|(id, progress)| core.members.is_voter(*id) && progress.matched == last);
-        let successor = up_to_date.max_by_key(|(_, progress)| progress.contact.heard_at);
-        let Some((successor, _)) = successor else {
-            return false;
-        };
-        info!("handing the leadership over to {successor}");
-        self.lease.give_up();
-        core.send(successor, Body::TimeoutNow);
-        true
     }
 
     /// The remaining duration of the lease; `None` if there is no lease.

@@ -5,7 +5,7 @@
 //! replica uses the latest configuration in its log, committed or not (thesis §4.1). If the log has none yet, the
 //! replica uses its startup settings.
 //!
-//! A [`Change`] adds or removes at most one voter, so every old quorum overlaps every new quorum. `role/leader.rs` has
+//! A [`Change`] adds or removes at most one voter, so every old quorum overlaps every new quorum. `membership.rs` has
 //! the rules for when a leader may make a change.
 
 use std::collections::{BTreeMap, BTreeSet};
