@@ -184,13 +184,13 @@ impl Replica {
         trace!("<- {input:?}");
         match input {
             Input::Peer { from, peer_message } => {
-                let responds_to = routes::echoed_sent_at(&peer_message.message);
+                let has_receipts = routes::has_receipts(&peer_message.message);
                 let is_current = peer_message.message.term == self.consensus.term();
                 if !self.consensus.receive(now, from, peer_message.message) {
                     return;
                 }
-                if let Some(sent_at) = responds_to.filter(|_| is_current) {
-                    self.routes.on_response(&self.consensus, sent_at);
+                if has_receipts && is_current {
+                    self.routes.on_append_response(&self.consensus);
                 }
                 if let Some(report) = peer_message.report {
                     self.service.receive_report(from, report);

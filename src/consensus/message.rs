@@ -23,6 +23,17 @@ pub struct Message<C> {
     pub body: Body<C>,
 }
 
+impl<C> Message<C> {
+    /// The original sender of this message, which has arrived from `from`. Followers forward appends, so the origin of
+    /// an append is the leader named in it.
+    pub(super) fn origin(&self, from: Id) -> Id {
+        match self.body {
+            Body::Append(_) => self.leader,
+            _ => from,
+        }
+    }
+}
+
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body<C> {

@@ -2,7 +2,8 @@
 //! does not interpret. Section numbers (§) are those of the extended Raft paper; "thesis" is Ongaro's.
 //!
 //! A [`Consensus`] is passed messages, each with the current time. It returns messages to send, and the time at which
-//! it must next be called. The agreed commands are in its [`Log`](log::Log).
+//! it must next be called. The agreed commands are in its [`Log`](log::Log). `handlers.rs` has a function for each
+//! kind of message.
 //!
 //! # Election
 //!
@@ -61,6 +62,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | [`node`] | the state machine's interface: inputs, outputs, changes of term and role |
+//! | `handlers` | what a replica does with each of Raft's messages |
 //! | `core` | state that a replica has in every role |
 //! | [`view`] | read-only access to the state |
 //! | [`durable`] | state that must be on stable storage, and messages that wait for it |
@@ -85,6 +87,7 @@ mod core;
 pub mod durable;
 pub mod entry;
 pub mod fingerprint;
+mod handlers;
 pub mod image;
 mod lease;
 pub mod log;

@@ -1,22 +1,24 @@
 //! The public interface of a Raft replica: its inputs and outputs. Also handles changes of term and role.
+//!
+//! What a replica does with each kind of message is in `handlers.rs`.
 
 use std::fmt;
 
-use ::log::{debug, error, info, warn};
+use ::log::{info, warn};
 
 use super::core::{Core, Envelope};
 use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
 use super::members::Members;
-use super::message::{Append, AppendResponse, Body, Message, SnapshotPart, VoteRequest};
+use super::message::{Body, Message};
 use super::mistakes::{self, Mistake};
 use super::options::Options;
-use super::replication::{installing, receipts, storing};
+use super::replication::receipts;
+use super::role::Role;
 use super::role::candidate::{Candidate, PreCandidate};
 use super::role::follower::Follower;
 use super::role::leader::Leader;
 use super::role::transition::Transition;
-use super::role::{Role, voter};
 use super::snapshot::Snapshot;
 use super::time::Time;
 use super::types::{Index, LogId, Term};
@@ -139,7 +141,7 @@ impl<C: Command> Consensus<C> {
         if is_accepted && !self.core.takes_data && has_data(&message.body) {
             self.note_receiving(now, from);
         } else if is_accepted {
-            self.on_message(from, message);
+            self.handle_message(from, message);
             self.assert_invariants();
         }
         is_accepted
@@ -314,198 +316,12 @@ impl<C: Command> Consensus<C> {
             warn!("ignoring a message from {from} with an implausibly high term: {message}");
             return false;
         }
-        let origin = origin(from, message);
+        let origin = message.origin(from);
         if !core.accepts_from(origin) {
             warn!("ignoring a message on behalf of {origin}, which is not one of the other members: {message}");
             return false;
         }
         core.meet_before_votes(from, message.term) || core.check_incarnation(from, message.incarnation)
-    }
-
-    fn on_message(&mut self, from: Id, message: Message<C>) {
-        let origin = origin(from, &message);
-        let core = &mut self.core;
-        core.note_heard(from);
-        // A later term ends this replica's candidacy or leadership. A message of an earlier term is refused, so a
-        // deposed leader gets no acknowledgement from anyone who has voted for its successor (§5.1).
-        if message.term > core.term {
-            if core.is_leader() {
-                info!("stepping down as the leader of term {}: {from} is in term {}", core.term, message.term);
-            }
-            self.enter_term(message.term);
-        }
-        if message.term < self.core.term {
-            return self.reject_stale_term(origin, &message.body);
-        }
-        match message.body {
-            Body::Append(append) => self.on_append(origin, append),
-            Body::AppendResponse(response) => {
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.on_response(&mut self.core, from, &response);
-                }
-            }
-            Body::Snapshot(part) => {
-                if self.accept_leader(from, part.in_doubt) {
-                    installing::receive_part(&mut self.core, from, &part);
-                }
-            }
-            Body::SnapshotResponse(response) => {
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.replicator.on_part_response(&self.core, from, response);
-                }
-            }
-            Body::PreVote(request) => self.on_pre_vote(from, request),
-            Body::Vote(request) => self.on_vote(from, request),
-            Body::PreVoteResponse(response) => {
-                let transition = match &mut self.role {
-                    Role::PreCandidate(candidate) => candidate.on_response(&self.core, from, response),
-                    Role::Candidate(candidate) => {
-                        candidate.on_pre_vote_response(from, response);
-                        None
-                    }
-                    Role::Follower(_) | Role::Leader(_) => None,
-                };
-                self.change_role(transition);
-            }
-            Body::VoteResponse(response) => {
-                let transition = match &mut self.role {
-                    Role::Candidate(candidate) => candidate.on_response(&self.core, from, response),
-                    Role::PreCandidate(candidate) => candidate.on_late_vote(&self.core, from, response),
-                    Role::Leader(leader) => {
-                        // The vote is no longer needed, but it shows that the follower is alive.
-                        leader.replicator.note_present(from);
-                        None
-                    }
-                    Role::Follower(_) => None,
-                };
-                self.change_role(transition);
-            }
-            Body::TimeoutNow => self.on_timeout_now(from),
-        }
-    }
-
-    /// Rejects a message from an old term (Raft §5.1).
-    fn reject_stale_term(&mut self, from: Id, body: &Body<C>) {
-        let core = &mut self.core;
-        if matches!(body, Body::PreVote(_) | Body::Vote(_)) {
-            debug!("not voting for {from}: its term is older than {}", core.term);
-        }
-        let is_request = matches!(body, Body::Append(_) | Body::Snapshot(_) | Body::PreVote(_) | Body::Vote(_));
-        if is_request && let Role::Leader(leader) = &mut self.role {
-            return leader.replicator.note_seeks_leader(from);
-        }
-        if core.is_storing_vote() {
-            // Do not respond while this replica's vote is still being written to disk. A rejection would move the
-            // sender to the new term, whose election may not be over. Finding no leader there, it might start a
-            // competing one.
-            return;
-        }
-        let refusal = core.vote_response(false);
-        match body {
-            Body::Append(Append { sent_at, .. }) | Body::Snapshot(SnapshotPart { sent_at, .. }) => {
-                let outdated =
-                    AppendResponse { receipts: Vec::new(), commit: core.log.commit_index(), sent_at: *sent_at };
-                core.send(from, Body::AppendResponse(outdated));
-            }
-            Body::PreVote(_) => core.send(from, Body::PreVoteResponse(refusal)),
-            Body::Vote(_) => core.send(from, Body::VoteResponse(refusal)),
-            Body::AppendResponse(_)
-            | Body::SnapshotResponse(_)
-            | Body::PreVoteResponse(_)
-            | Body::VoteResponse(_)
-            | Body::TimeoutNow => {}
-        }
-    }
-
-    /// Handles an append from the current term's leader. It may have come directly or through other followers.
-    fn on_append(&mut self, leader: Id, append: Append<C>) {
-        self.core.note_heard_as_leader(leader);
-        // Normally an append cancels this replica's attempt to elect a new leader. But if the leader itself doubts that
-        // it still has a quorum, only store the entries, and let the attempt continue. A learner waits for the result.
-        let is_learner = !self.core.members.is_voter(self.core.own_id());
-        if self.core.leader.is_none() && append.in_doubt && (self.wants_election() || is_learner) {
-            self.core.leader = Some(leader);
-            storing::receive_append(&mut self.core, leader, append);
-            self.core.leader = None;
-        } else if self.accept_leader(leader, append.in_doubt) {
-            storing::receive_append(&mut self.core, leader, append);
-        }
-    }
-
-    /// Handles a sign of life from `leader`, which claims to lead the current term. Returns `false` if another
-    /// replica leads this term.
-    fn accept_leader(&mut self, leader: Id, in_doubt: bool) -> bool {
-        let term = self.core.term;
-        match self.core.leader {
-            Some(other) if other != leader => {
-                error!("{leader} claims to lead term {term}, but {other} does");
-                return false;
-            }
-            Some(_) => {}
-            None => {
-                info!("following {leader} in term {term}");
-                if !matches!(self.role, Role::Follower(_)) {
-                    self.become_follower();
-                }
-                self.core.leader = Some(leader);
-            }
-        }
-        match &mut self.role {
-            Role::Follower(follower) if in_doubt => follower.on_leader_doubt(),
-            Role::Follower(follower) => follower.on_leader_message(&mut self.core),
-            _ => {}
-        }
-        true
-    }
-
-    /// Whether this replica wants a new election: it suspects that the leader has failed, or is asking for pre-votes.
-    fn wants_election(&self) -> bool {
-        match &self.role {
-            Role::Follower(follower) => follower.suspects_leader(),
-            Role::PreCandidate(_) => true,
-            Role::Candidate(_) | Role::Leader(_) => false,
-        }
-    }
-
-    fn on_pre_vote(&mut self, from: Id, request: VoteRequest) {
-        let core = &mut self.core;
-        if core.is_storing_vote() {
-            return;
-        }
-        if let Role::PreCandidate(candidate) = &mut self.role {
-            match candidate.yields_to(core, from, request) {
-                true => {
-                    let lead = if request.last > core.log.last() { "its log is ahead" } else { "its ID is higher" };
-                    info!("giving way to {from}: it campaigns too, and {lead}");
-                    self.role = Role::Follower(Follower::yielding(core, from, candidate.suspects_leader()));
-                }
-                false => candidate.on_rival(core, from, request),
-            }
-        }
-        match &mut self.role {
-            Role::Follower(follower) => follower.on_pre_vote(core, from, request),
-            Role::PreCandidate(_) | Role::Candidate(_) => {
-                let granted = voter::may_vote_for(core, request.last);
-                if !granted {
-                    voter::log_refused_pre_vote(core, from, request.last);
-                }
-                core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
-            }
-            Role::Leader(leader) => leader.replicator.note_seeks_leader(from),
-        }
-    }
-
-    fn on_vote(&mut self, from: Id, request: VoteRequest) {
-        let core = &mut self.core;
-        if let Role::Follower(follower) = &mut self.role {
-            return follower.on_vote(core, from, request);
-        }
-        let granted = voter::vote(core, from, request);
-        core.send(from, Body::VoteResponse(core.vote_response(granted)));
-        if granted {
-            assert!(matches!(self.role, Role::PreCandidate(_)), "a candidate has voted for itself");
-            self.become_follower();
-        }
     }
 
     fn on_vote_stored(&mut self) {
@@ -519,25 +335,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Handles the leader's request to take over: starts an election immediately. No pre-votes are needed, because
-    /// they protect a working leader, and this leader has asked to be replaced.
-    fn on_timeout_now(&mut self, from: Id) {
-        let core = &mut self.core;
-        if core.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
-            return;
-        }
-        info!("leader {from} asks this replica to take over");
-        core.transfer_term = Some(core.term);
-        let voters = core.members.other_voters();
-        self.change_role(Some(Transition::Candidate {
-            leader_suspected: true,
-            voters,
-            last_log_ids: Default::default(),
-        }));
-    }
-
     /// Enters a later term as a follower that has not voted (Raft §5.1).
-    fn enter_term(&mut self, term: Term) {
+    pub(super) fn enter_term(&mut self, term: Term) {
         self.core.enter_term(term);
         match &mut self.role {
             Role::Follower(follower) => follower.forget_leader(),
@@ -550,7 +349,7 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Changes the role. One change can trigger the next: a sole voter, for example, wins its election at once.
-    fn change_role(&mut self, transition: Option<Transition>) {
+    pub(super) fn change_role(&mut self, transition: Option<Transition>) {
         let mut next = transition;
         while let Some(transition) = next {
             next = self.enter_role(transition);
@@ -630,13 +429,5 @@ fn has_data<C>(body: &Body<C>) -> bool {
         Body::Append(append) => !append.entries.is_empty(),
         Body::Snapshot(part) => !part.items.is_empty(),
         _ => false,
-    }
-}
-
-/// The original sender of a message. Followers forward appends, so the origin of an append is the leader named in it.
-fn origin<C>(from: Id, message: &Message<C>) -> Id {
-    match message.body {
-        Body::Append(_) => message.leader,
-        _ => from,
     }
 }

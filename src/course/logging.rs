@@ -18,6 +18,7 @@ const SHOWN_WARNING_BYTES: usize = 500;
 const TARGETS: &[&str] = &[
     "leasekv::consensus::compaction",
     "leasekv::consensus::core",
+    "leasekv::consensus::handlers",
     "leasekv::consensus::lease",
     "leasekv::consensus::node",
     "leasekv::consensus::replication::forwarding",

@@ -1,9 +1,9 @@
 //! The key-value store: it applies the log's commands and serves clients.
 //!
-//! - **A put** goes to the leader (`serve_put` in `service.rs`). Its entry names an *answerer*, usually a follower,
+//! - **A put** goes to the leader (`handle_put` in `service.rs`). Its entry names an *answerer*, usually a follower,
 //!   which sends `ok` when it applies the entry. A put that is known to be answered is *settled*. If the answerer seems
 //!   to have failed, the leader logs a *take-over* and answers in its place (`replies/answers.rs`).
-//! - **A get** is answered from the leader's store (`serve_get`). It needs a lease, or else the commit of a new entry.
+//! - **A get** is answered from the leader's store (`handle_get`). It needs a lease, or else the commit of a new entry.
 //!   Even with a lease, it waits for earlier puts to its key, which a follower may already have answered (`reads.rs`).
 //! - Other replicas redirect a request to the leader, or hold it until they know one.
 //!

@@ -1,4 +1,5 @@
-//! The key-value service on top of Raft. It applies committed entries to the store, and handles clients' requests.
+//! The key-value service on top of Raft. It applies committed entries to the store, and handles clients' requests
+//! in `handle_put` and `handle_get`.
 //!
 //! This module uses Raft through [`Consensus`], and must not depend on Raft's messages.
 
@@ -175,6 +176,67 @@ impl Service {
         self.assert_invariants(consensus);
     }
 
+    /// Passes a client's request to its handler.
+    fn handle_request(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
+        if self.options.makes(Mistake::FollowerAnswersGets) && matches!(request.operation, Operation::Get { .. }) {
+            return self.answer_get(consensus, request);
+        }
+        self.suspect_leader_if_repeated(consensus, routes, &request);
+        match request.operation {
+            Operation::Put { .. } => self.handle_put(consensus, routes, request),
+            Operation::Get { .. } => self.handle_get(consensus, request),
+        }
+    }
+
+    /// Serves, redirects or queues a put. The leader serves it by appending it to the log. The client gets its `ok`
+    /// later, when the committed entry is [applied](Self::apply).
+    fn handle_put(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, put: Request) {
+        let Some(leader) = consensus.leader() else {
+            return self.queue_until_leader_is_known(consensus, put);
+        };
+        if !consensus.is_leader() {
+            return self.redirect(consensus.now(), put, leader);
+        }
+        if self.is_too_large(&put) {
+            debug!("failing the put of client {}: it exceeds max_put_bytes", put.client);
+            return self.answer_request(consensus, put, Outcome::Fail);
+        }
+        // The puts in the queue go first, so that this one does not overtake them.
+        self.admit_puts(consensus, routes);
+        if let Some(reason) = self.reason_to_hold_puts(consensus, routes) {
+            debug!("keeping the put of client {} out of the log: {reason}", put.client);
+            self.enqueue(consensus, put, None);
+        } else {
+            self.propose(consensus, routes, put);
+        }
+    }
+
+    /// Serves, redirects or queues a get. The leader serves it from its store, without asking the other replicas, if
+    /// the value cannot be stale: it has a lease, and has applied the earlier puts to the key (`reads.rs`). Otherwise
+    /// the get waits for [`serve_reads`](Self::serve_reads).
+    fn handle_get(&mut self, consensus: &mut Consensus<Command>, get: Request) {
+        let Some(leader) = consensus.leader() else {
+            return self.queue_until_leader_is_known(consensus, get);
+        };
+        if !consensus.is_leader() {
+            return self.redirect(consensus.now(), get, leader);
+        }
+        let point = ReadPoint::new(&get, consensus, &self.replies, &self.options);
+        let has_lease = consensus.lease_left().is_some();
+        if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, &self.replies, &self.options) {
+            log_served(consensus, &get, "get");
+            return self.answer_get(consensus, get);
+        }
+        debug!(
+            "holding the get of client {}: {}",
+            get.client,
+            point.reasons_to_wait(&get, consensus, self.applied, self.has_apply_backlog, &self.replies)
+        );
+        if self.enqueue(consensus, get, Some(point)) {
+            self.renew_lease_for_reads(consensus);
+        }
+    }
+
     /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
     /// A follower may have the job of answering a put, and does so when it applies the put's entry. Installing a
@@ -294,31 +356,23 @@ impl Service {
         }
     }
 
-    /// Answers, holds or redirects a request.
-    fn handle_request(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
-        if self.options.makes(Mistake::FollowerAnswersGets) && matches!(request.operation, Operation::Get { .. }) {
-            return self.answer_get(consensus, request);
-        }
-        match consensus.leader() {
-            Some(_) if consensus.is_leader() => match request.operation {
-                Operation::Get { .. } => self.serve_get(consensus, request),
-                Operation::Put { .. } => self.serve_put(consensus, routes, request),
-            },
-            Some(leader) if self.was_just_redirected(consensus.now(), &request) => {
-                let client = request.client;
-                info!("client {client} came back after a redirect to leader {leader}: suspecting the leader");
-                consensus.suspect_leader();
-                self.sync_with_consensus(consensus, routes);
-                self.hold(consensus, request);
-            }
-            Some(leader) => self.redirect(consensus.now(), request, leader),
-            None => self.hold(consensus, request),
-        }
-    }
-
-    fn was_just_redirected(&self, now: Time, request: &Request) -> bool {
+    /// Suspects that the leader has failed if `request` has just been redirected to it: the client could not reach it.
+    /// This replica then knows no leader, until it hears from one.
+    fn suspect_leader_if_repeated(
+        &mut self,
+        consensus: &mut Consensus<Command>,
+        routes: &mut Routes,
+        request: &Request,
+    ) {
         let window = self.options.timing.suspicion_window;
-        self.redirects.was_just_redirected(now, request, window)
+        if let Some(leader) = consensus.leader()
+            && !consensus.is_leader()
+            && self.redirects.was_just_redirected(consensus.now(), request, window)
+        {
+            info!("client {} came back after a redirect to leader {leader}: suspecting the leader", request.client);
+            consensus.suspect_leader();
+            self.sync_with_consensus(consensus, routes);
+        }
     }
 
     fn redirect(&mut self, now: Time, request: Request, leader: Id) {
@@ -328,8 +382,8 @@ impl Service {
         self.answer(request.client, request.mid, leader, Outcome::Redirect);
     }
 
-    /// Holds a request until there is a leader.
-    fn hold(&mut self, consensus: &mut Consensus<Command>, request: Request) {
+    /// Queues a request, and asks for an early election. The request is handled again once there is a leader.
+    fn queue_until_leader_is_known(&mut self, consensus: &mut Consensus<Command>, request: Request) {
         debug!("holding the request of client {}: no leader is known", request.client);
         if self.enqueue(consensus, request, None) {
             consensus.hurry_election();
@@ -344,24 +398,6 @@ impl Service {
         debug!("failing the request of client {}: it would exceed max_held_requests or max_held_bytes", request.client);
         self.answer_request(consensus, *request, Outcome::Fail);
         false
-    }
-
-    fn serve_get(&mut self, consensus: &mut Consensus<Command>, get: Request) {
-        let (replies, options) = (&self.replies, &self.options);
-        let point = ReadPoint::new(&get, consensus, replies, options);
-        let has_lease = consensus.lease_left().is_some();
-        if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, replies, options) {
-            log_served(consensus, &get, "get");
-            return self.answer_get(consensus, get);
-        }
-        debug!(
-            "holding the get of client {}: {}",
-            get.client,
-            point.reasons_to_wait(&get, consensus, self.applied, self.has_apply_backlog, replies)
-        );
-        if self.enqueue(consensus, get, Some(point)) {
-            self.renew_lease_for_reads(consensus);
-        }
     }
 
     /// Answers the waiting gets that can be answered now.
@@ -390,21 +426,12 @@ impl Service {
         }
     }
 
-    fn serve_put(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
-        let Operation::Put { key, value } = &request.operation else {
-            unreachable!("a put is served as a put");
+    /// Whether no datagram could carry the put's entry to the followers.
+    fn is_too_large(&self, put: &Request) -> bool {
+        let Operation::Put { key, value } = &put.operation else {
+            unreachable!("only puts enter the log");
         };
-        if text_size_bound([key, value, &request.mid]) > self.options.limits.max_put_bytes {
-            debug!("failing the put of client {}: it exceeds max_put_bytes", request.client);
-            return self.answer_request(consensus, request, Outcome::Fail);
-        }
-        // A put must not overtake those that wait.
-        self.admit_puts(consensus, routes);
-        let Some(reason) = self.reason_to_hold_puts(consensus, routes) else {
-            return self.propose(consensus, routes, request);
-        };
-        debug!("keeping the put of client {} out of the log: {reason}", request.client);
-        self.enqueue(consensus, request, None);
+        text_size_bound([key, value, &put.mid]) > self.options.limits.max_put_bytes
     }
 
     /// Why the leader must not append a put now; `None` if it may.

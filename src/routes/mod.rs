@@ -148,9 +148,9 @@ impl Routes {
         }
     }
 
-    /// Updates the retry state after an append response. Call it once `consensus` has accepted the response.
-    /// `_sent_at`, from [`echoed_sent_at`], has no effect.
-    pub fn on_response<C: Command>(&mut self, consensus: &Consensus<C>, _sent_at: Time) {
+    /// Updates the retry state. Call it once `consensus` has accepted a message of its term that
+    /// [has receipts](has_receipts).
+    pub fn on_append_response<C: Command>(&mut self, consensus: &Consensus<C>) {
         self.sync_with_consensus(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
             return;
@@ -579,10 +579,7 @@ fn log_wait<C: Command>(consensus: &Consensus<C>, attempt: &Attempt, decision: R
     }
 }
 
-/// If `message` acknowledges or rejects an append, returns the time at which the leader sent that append.
-pub fn echoed_sent_at<C>(message: &Message<C>) -> Option<Time> {
-    match &message.body {
-        Body::AppendResponse(response) if !response.receipts.is_empty() => Some(response.sent_at),
-        _ => None,
-    }
+/// Whether `message` acknowledges or rejects an append.
+pub fn has_receipts<C>(message: &Message<C>) -> bool {
+    matches!(&message.body, Body::AppendResponse(response) if !response.receipts.is_empty())
 }

@@ -186,11 +186,9 @@ impl Machine for RaftNode {
     }
 
     fn receive(&mut self, now: Time, from: Id, peer_message: Message<Word>) {
-        let responds_to = routes::echoed_sent_at(&peer_message).filter(|_| peer_message.term == self.consensus.term());
-        if self.consensus.receive(now, from, peer_message)
-            && let Some(sent_at) = responds_to
-        {
-            self.routes.on_response(&self.consensus, sent_at);
+        let is_response = routes::has_receipts(&peer_message) && peer_message.term == self.consensus.term();
+        if self.consensus.receive(now, from, peer_message) && is_response {
+            self.routes.on_append_response(&self.consensus);
         }
     }
 

@@ -133,7 +133,7 @@ impl SnapshotTransfer {
     ///
     /// A response to the latest message may move the transfer backwards, because the follower may have restarted.
     /// Responses to older messages may only move it forwards, unless they show that a part in the pipeline is lost.
-    pub(crate) fn on_response(&mut self, response: SnapshotResponse) -> Received {
+    pub(crate) fn on_part_response(&mut self, response: SnapshotResponse) -> Received {
         // A `SnapshotResponse` always reports an incomplete snapshot, because a follower confirms a complete one with
         // an `AppendResponse`. `max(1)` allows a report of 0 items for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.item_count().max(1);
@@ -209,7 +209,7 @@ mod tests {
                         have = if part.start == have { part.end } else { have };
                         SnapshotResponse { last, have, sent_at: part.sent_at }
                     })),
-                    30..40 => responses.pop_front().into_iter().for_each(|it| _ = transfer.on_response(it)),
+                    30..40 => responses.pop_front().into_iter().for_each(|it| _ = transfer.on_part_response(it)),
                     fault => {
                         sent_since_fault = 0;
                         match fault {

@@ -165,7 +165,7 @@ impl PreCandidate {
         self.start_election_if_ready(core)
     }
 
-    pub(crate) fn on_response<C: Command>(
+    pub(crate) fn on_pre_vote_response<C: Command>(
         &mut self,
         core: &Core<C>,
         from: Id,
@@ -321,7 +321,7 @@ impl Candidate {
         None
     }
 
-    pub(crate) fn on_response<C: Command>(
+    pub(crate) fn on_vote_response<C: Command>(
         &mut self,
         core: &Core<C>,
         from: Id,
@@ -333,7 +333,7 @@ impl Candidate {
 
     /// Handles a pre-vote response that arrives after the election has begun. Remembers where the sender's log ends, so
     /// that replication can start there if this replica wins.
-    pub(crate) fn on_pre_vote_response(&mut self, from: Id, response: VoteResponse) {
+    pub(crate) fn on_late_pre_vote(&mut self, from: Id, response: VoteResponse) {
         let last_log_ids = &mut self.campaign.last_log_ids;
         last_log_ids.entry(from).or_insert(response.last);
     }

@@ -134,7 +134,7 @@ impl Follower {
         }
     }
 
-    fn restart_election_timeout<C: Command>(&mut self, core: &mut Core<C>) {
+    pub(crate) fn restart_election_timeout<C: Command>(&mut self, core: &mut Core<C>) {
         let election_at = random_election_deadline(core);
         core.timers.start(Timer::Election, election_at);
         self.trigger = Trigger::Timeout;
@@ -250,14 +250,6 @@ impl Follower {
             }
         }
         core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
-    }
-
-    pub(crate) fn on_vote<C: Command>(&mut self, core: &mut Core<C>, from: Id, request: VoteRequest) {
-        let granted = voter::vote(core, from, request);
-        if granted {
-            self.restart_election_timeout(core);
-        }
-        core.send(from, Body::VoteResponse(core.vote_response(granted)));
     }
 }
 

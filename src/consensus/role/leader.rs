@@ -14,7 +14,6 @@ use ::log::info;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
 use crate::consensus::lease::{self, Lease};
-use crate::consensus::message::AppendResponse;
 use crate::consensus::mistakes::Mistake;
 use crate::consensus::replication::replicator::Replicator;
 use crate::consensus::timers::Timer;
@@ -60,18 +59,12 @@ impl Leader {
         self.commit(core, Index::ZERO);
     }
 
-    /// Handles an append response, and advances the commit index if possible.
-    pub(crate) fn on_response<C: Command>(&mut self, core: &mut Core<C>, from: Id, response: &AppendResponse) {
-        let reported_commit = self.replicator.on_response(core, from, response);
-        self.commit(core, reported_commit);
-    }
-
     /// Advances the commit index to the last entry that is durable on a quorum, and renews the lease. Does nothing if
     /// that entry is from an earlier term (Raft §5.4.2), or while a previous leader's lease might still be valid.
     ///
     /// `reported_commit` is a commit index reported by a follower, or zero. Unlike in standard Raft, followers relay
     /// appends to each other, so a follower can be the first to know that a quorum has an entry.
-    fn commit<C: Command>(&mut self, core: &mut Core<C>, reported_commit: Index) {
+    pub(crate) fn commit<C: Command>(&mut self, core: &mut Core<C>, reported_commit: Index) {
         let Some(held) = self.committable(core, reported_commit) else {
             return;
         };
