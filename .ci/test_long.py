@@ -37,11 +37,14 @@ class Choice(unittest.TestCase):
     def test_a_narrow_change_needs_only_its_steps_and_slow(self) -> None:
         for path, steps in [
             ("README.md", ""),
-            ("src/kv/service.rs", "models simulation sweeps tables"),
-            ("leasekv-sim/src/verdict/mod.rs", "tables patches excerpts browser wheel"),
+            ("src/kv/service.rs", "models simulation sweeps tables mistakes"),
+            ("leasekv-sim/src/verdict/mod.rs", "tables patches excerpts browser wheel mistakes"),
+            ("leasekv-sim/src/app/cli.rs", "tables patches excerpts browser wheel platforms"),
             ("leasekv-sim/src/page/mod.rs", "browser"),
             ("leasekv-server/src/main.rs", "simulation memory"),
             ("leasekv-server/src/simulation/limits.rs", "simulation mistakes server-patches"),
+            ("tests/patches/mistakes.patch", "mistakes"),
+            ("tests/protocol/model/disks.rs", "models mistakes"),
             ("Cargo.lock", "platforms redis-suite updates sanitizers faults"),
             ("Cargo.toml", "platforms"),
             ("leasekv-server/packaging/build-deb", "updates"),
@@ -54,7 +57,8 @@ class Choice(unittest.TestCase):
     def test_the_rules_for_a_path_add_up(self) -> None:
         for path, steps in [
             ("src/consensus/message.rs", "models simulation sweeps tables memory disk updates faults"),
-            ("src/storage/disk/writer.rs", "simulation memory disk updates platforms"),
+            ("src/storage/disk/writer.rs", "simulation memory disk updates platforms mistakes"),
+            ("src/checking/promises/mod.rs", "models simulation mistakes"),
             ("leasekv-server/lua/meter.c", "simulation memory benches sanitizers platforms"),
             ("leasekv-server/src/redis/table.rs", "simulation memory benches redis-suite"),
             ("leasekv-server/src/server/session/client_budget.rs", "benches scale cgroups"),

@@ -162,9 +162,9 @@ impl Options {
         }
 
         let Options {
-            consensus: consensus::Options { members_change: _, timing, limits, storage, mistake: _ },
+            consensus: consensus::Options { members_change: _, timing, limits, storage },
             routes: crate::routes::Options { plan, burst_routes, message_price, remembered_attempts },
-            kv: kv::Options { timing: kv_timing, limits: kv_limits, mistake: _ },
+            kv: kv::Options { timing: kv_timing, limits: kv_limits },
         } = self;
         let consensus::Timing {
             lease,

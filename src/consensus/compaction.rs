@@ -16,7 +16,6 @@ use std::sync::Arc;
 use ::log::{debug, error};
 
 use super::entry::Command;
-use super::mistakes::{self, Mistake};
 use super::node::Consensus;
 use super::replication::installing;
 use super::role::Role;
@@ -172,9 +171,6 @@ impl<S: Restorable> Compactor<S> {
             }
             log.compact_first();
             removed += 1;
-            if core.options.makes(Mistake::HeldSinceLost) {
-                mistakes::forget_base_time(log);
-            }
         }
         // A follower could not continue from a snapshot that ends before the log begins.
         core.snapshot.take_if(|it| it.last.index < log.base().index);

@@ -18,7 +18,6 @@ use super::entry::{Command, Entry, Payload};
 use super::log::Log;
 use super::members::{MAX_MEMBERS, Members};
 use super::message::{Body, Message, VoteResponse};
-use super::mistakes::Mistake;
 use super::options::{Options, Storage};
 use super::snapshot::{IncomingSnapshot, Snapshot};
 use super::time::Time;
@@ -162,9 +161,7 @@ impl<C: Command> Core<C> {
         let mut core = Core::new(members, options, seed, now);
         let Restored { hard_state, snapshot, entries } = restored;
         // Times of arrival are not stored. A later time is safe: it only lengthens the wait for an old lease.
-        let held_since = now;
-        let held_since = if core.options.makes(Mistake::RestoredTooOld) { Time::ZERO } else { held_since };
-        core.log = Log::restored(snapshot.as_ref(), entries, held_since);
+        core.log = Log::restored(snapshot.as_ref(), entries, now);
         core.snapshot = snapshot;
         core.term = hard_state.term;
         core.voted_for = hard_state.voted_for;
@@ -289,7 +286,6 @@ impl<C: Command> Core<C> {
         if self.voted_for != Some(candidate) {
             self.voted_for = Some(candidate);
             self.vote_write = self.awaited_write();
-            self.vote_write.take_if(|_| self.options.makes(Mistake::VoteBeforeSync));
         }
     }
 
@@ -370,7 +366,6 @@ impl<C: Command> Core<C> {
         // Vote requests and vote responses must wait until this replica's term and vote are durable. Otherwise it could
         // restart, and vote again in the same term (Figure 2).
         let is_vote_message = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_));
-        let is_vote_message = is_vote_message && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_vote_message || !self.write_tracker.is_incarnation_durable() {
             true => self.awaited_write(),
             false => None,

@@ -31,7 +31,6 @@ use ::log::{Level, debug, log_enabled, trace};
 
 use super::core::Core;
 use super::entry::Command;
-use super::mistakes::Mistake;
 use super::time::Time;
 use super::types::Index;
 
@@ -87,9 +86,7 @@ pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
     let committed = duration_at(core, core.log.commit_index());
     let latest = duration_at(core, core.log.last_index());
     // A successor may or may not have the uncommitted change, so it may wait for either duration.
-    let duration = committed.min(latest);
-    let duration = if core.options.makes(Mistake::LongerLeaseTooEarly) { latest } else { duration };
-    if core.options.makes(Mistake::ShorterLeaseTooLate) { committed } else { duration }
+    committed.min(latest)
 }
 
 fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
@@ -117,5 +114,5 @@ pub(super) fn earliest_commit_time<C: Command>(core: &Core<C>) -> Time {
     let held_since = log
         .held_since(log.last_index())
         .expect("the age of the last entry must be known: a deposed leader's lease may rest on it");
-    held_since + core.options.commit_deferral(duration_at(core, log.last_index()))
+    held_since + core.options.timing.commit_deferral(duration_at(core, log.last_index()))
 }

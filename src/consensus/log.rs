@@ -23,7 +23,7 @@ use crate::id::Id;
 /// The log of one replica. All entries that have not been compacted are in memory.
 #[derive(Clone, Debug)]
 pub struct Log<C> {
-    pub(super) base: Base,
+    base: Base,
     /// The entries that have not been compacted yet.
     entries: Queue<TimedEntry<C>>,
     /// An upper bound for the total encoded size of the entries, in bytes.
@@ -52,12 +52,12 @@ struct TimedEntry<C> {
 
 /// The last compacted entry. The log in memory begins right after it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Base {
+struct Base {
     /// The term and index of the last compacted entry. Both are 0 before the first compaction.
     id: LogId,
     /// The time at which this replica created or received the last compacted entry. This time is kept because a new
     /// leader uses the age of its last entry to tell when the old leader's lease expires.
-    pub(super) held_since: Time,
+    held_since: Time,
     /// The terms of the compacted entries.
     term_starts: TermStarts,
 }
@@ -361,6 +361,8 @@ impl<C: Command> Log<C> {
     /// Replaces the log with an empty one that starts right after the snapshot's last entry. The entries that the
     /// snapshot covers count as committed, and as received at `now`.
     ///
+    /// If the log is on disk, the next disk write must store the snapshot first.
+    ///
     /// # Panics
     ///
     /// If the log already contains the snapshot's last entry, or is committed through that entry's index.
@@ -371,15 +373,6 @@ impl<C: Command> Log<C> {
             "a snapshot through {base} must not replace a newer log, committed through {}",
             self.commit
         );
-        self.reset_unchecked(now, snapshot);
-    }
-
-    /// Replaces the log with an empty one that starts right after the snapshot's last entry. Does not check that the
-    /// snapshot is newer than the log.
-    ///
-    /// If the log is on disk, the next disk write must store the snapshot first.
-    pub(super) fn reset_unchecked(&mut self, now: Time, snapshot: &Snapshot) {
-        let base = snapshot.last;
         let mut replaced = std::mem::take(&mut self.replaced);
         replaced.push(std::mem::take(&mut self.entries));
         let mut write_tracker = self.write_tracker.take();

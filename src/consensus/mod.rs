@@ -75,7 +75,6 @@
 //! | `lease` | the leader's lease, which committing an entry renews |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
 //! | [`options`] | all constants, with their units, reasons and constraints |
-//! | `mistakes` | classic bugs that tests can switch on. To read the algorithm, skip each line or branch with `makes(…)` |
 //! | [`fingerprint`] | hashes of the state for the model checker |
 //! | [`entry`], [`message`], [`types`], [`time`] | basic data types |
 //! | [`bytes`] | serialization of byte fields |
@@ -93,7 +92,6 @@ mod lease;
 pub mod log;
 pub mod members;
 pub mod message;
-pub mod mistakes;
 pub mod node;
 pub mod options;
 mod queue;

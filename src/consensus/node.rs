@@ -11,7 +11,6 @@ use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
 use super::members::Members;
 use super::message::{Body, Message};
-use super::mistakes::{self, Mistake};
 use super::options::Options;
 use super::replication::receipts;
 use super::role::Role;
@@ -123,10 +122,7 @@ impl<C: Command> Consensus<C> {
         }
         let mut core = Core::restored(initial_members, options, restored, seed, now);
         info!("restarting in term {} with a log through index {}", core.term, core.log.last_index());
-        let role = match core.options.makes(Mistake::LeaseSurvivesRestart) {
-            true => mistakes::resume_role(&mut core),
-            false => Role::Follower(Follower::at_restart(&mut core)),
-        };
+        let role = Role::Follower(Follower::at_restart(&mut core));
         Ok(Consensus { core, role })
     }
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use super::mistakes::Mistake;
-
 pub const MAX_LEASE: Duration = Duration::from_secs(3600);
 
 /// The Raft settings. All replicas of a cluster must use the same values: the lease is safe only if all of them assume
@@ -17,8 +15,6 @@ pub struct Options {
     /// Whether the membership can change, through [configuration entries](super::configuration) in the log. If so, a
     /// replica accepts messages from unknown senders: they may be new members that it has not heard of yet.
     pub members_change: bool,
-    /// A classic Raft bug to inject, to verify that the checks catch it; `None` outside of tests.
-    pub mistake: Option<Mistake>,
 }
 
 /// The timeouts for elections, replication and the lease.
@@ -160,18 +156,6 @@ impl Timing {
 }
 
 impl Options {
-    /// Whether the deliberate bug `mistake` is enabled. Only tests can enable such bugs.
-    pub fn makes(&self, mistake: Mistake) -> bool {
-        cfg!(feature = "mistakes") && self.mistake == Some(mistake)
-    }
-
-    /// How long a new leader must wait for the old lease to expire. The wait includes a margin for clock drift, unless
-    /// a test has removed the margin as a deliberate bug.
-    pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
-        let deferral = self.timing.commit_deferral(lease);
-        if self.makes(Mistake::NoDriftMargin) { lease } else { deferral }
-    }
-
     /// Checks that the settings are consistent.
     ///
     /// # Errors

@@ -33,7 +33,6 @@
 //! | `redirects` | detecting clients that could not reach the leader |
 //! | [`replies`] | which replica answers a put, and when |
 //! | [`options`] | all constants, with their units, reasons and constraints |
-//! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
 //! | `fingerprint` | hashes of the state for the model checker |
 
 mod chunks;
@@ -43,7 +42,6 @@ mod fingerprint;
 mod frozen;
 mod hash;
 mod long_waits;
-pub mod mistakes;
 pub mod options;
 mod queue;
 mod reads;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::mistakes::Mistake;
 use crate::consensus::options::join_errors;
 
 /// The default of [`Timing::answerer_return`]. It must outlast the course's partitions of 5 s, because a new leader may
@@ -15,8 +14,6 @@ pub struct Options {
     /// The timeouts for waiting requests and for unresponsive replicas.
     pub timing: Timing,
     pub limits: Limits,
-    /// A bug to inject into the replica, to test that the checks find it. `None` outside of tests.
-    pub mistake: Option<Mistake>,
 }
 
 /// The timeouts of the key-value service.
@@ -112,11 +109,6 @@ impl Default for Limits {
 }
 
 impl Options {
-    /// Whether the injected bug `mistake` is enabled. Only tests can enable one.
-    pub fn makes(&self, mistake: Mistake) -> bool {
-        cfg!(feature = "mistakes") && self.mistake == Some(mistake)
-    }
-
     /// Checks that the constants are consistent.
     ///
     /// # Errors

@@ -8,8 +8,6 @@
 
 use super::client::{Operation, Request};
 use super::command::Command;
-use super::mistakes::Mistake;
-use super::options::Options;
 use super::replies::Replies;
 use crate::consensus::{Consensus, Index};
 
@@ -26,33 +24,19 @@ pub(super) struct ReadPoint {
 
 impl ReadPoint {
     /// Determines how far the log must be applied before a newly arrived get can be answered.
-    pub(super) fn new(
-        get: &Request,
-        consensus: &Consensus<Command>,
-        replies: &Replies,
-        options: &Options,
-    ) -> ReadPoint {
+    pub(super) fn new(get: &Request, consensus: &Consensus<Command>, replies: &Replies) -> ReadPoint {
         let last_put = replies.needed_for_get(key(get));
-        let last_put = if options.makes(Mistake::GetOverlooksLimbo) { Index::ZERO } else { last_put };
         ReadPoint { last_put, barrier: consensus.log().last_index().next() }
     }
 
     /// Whether the log is applied far enough to answer the get. The get also waits until its client's puts to the same
     /// key have been answered, so that the client receives the answers in order.
-    pub(super) fn is_reached(
-        self,
-        get: &Request,
-        applied: Index,
-        has_lease: bool,
-        replies: &Replies,
-        options: &Options,
-    ) -> bool {
+    pub(super) fn is_reached(self, get: &Request, applied: Index, has_lease: bool, replies: &Replies) -> bool {
         // A read must not miss what a later leader has committed (§8). While the lease lasts, none has. Without a
         // lease, the barrier shows that a quorum still followed this leader after the get had arrived. Either way an
         // entry of this term is committed, and with it all that earlier leaders have committed.
         let is_current = has_lease || self.barrier <= applied;
         let is_in_order = !replies.has_unsettled_put(get.client, key(get));
-        let is_in_order = is_in_order || options.makes(Mistake::GetOverlooksLimbo);
         is_current && self.last_put <= applied && is_in_order
     }
 

@@ -11,7 +11,6 @@ use ::log::{Level, debug, info, log_enabled};
 use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
 use super::long_waits::LongWaits;
-use super::mistakes::{self, Mistake};
 use super::options::Options;
 use super::reads::ReadPoint;
 use super::redirects::Redirects;
@@ -105,13 +104,9 @@ impl Service {
         service.store = store;
         service.applied = base;
         service.checked_commit = base;
-        let replies = &mut service.replies;
-        replies.note_restart(log.last_index(), settled);
-        if service.options.makes(Mistake::AnswerAgain) {
-            *replies = Replies::new(id);
-        }
+        service.replies.note_restart(log.last_index(), settled);
         if base > Index::ZERO {
-            replies.on_snapshot_installed(log);
+            service.replies.on_snapshot_installed(log);
         }
         service
     }
@@ -178,9 +173,6 @@ impl Service {
 
     /// Passes a client's request to its handler.
     fn handle_request(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
-        if self.options.makes(Mistake::FollowerAnswersGets) && matches!(request.operation, Operation::Get { .. }) {
-            return self.answer_get(consensus, request);
-        }
         self.suspect_leader_if_repeated(consensus, routes, &request);
         match request.operation {
             Operation::Put { .. } => self.handle_put(consensus, routes, request),
@@ -221,9 +213,9 @@ impl Service {
         if !consensus.is_leader() {
             return self.redirect(consensus.now(), get, leader);
         }
-        let point = ReadPoint::new(&get, consensus, &self.replies, &self.options);
+        let point = ReadPoint::new(&get, consensus, &self.replies);
         let has_lease = consensus.lease_left().is_some();
-        if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, &self.replies, &self.options) {
+        if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, &self.replies) {
             log_served(consensus, &get, "get");
             return self.answer_get(consensus, get);
         }
@@ -252,7 +244,6 @@ impl Service {
             self.next_snapshot = Some((self.applied, self.compactor.copy(&self.store)));
         }
         let settled = self.replies.settled_through();
-        let settled = if self.options.makes(Mistake::SnapshotOfUnsettled) { Index(u64::MAX) } else { settled };
         if let Some((through, state)) = self.next_snapshot.take_if(|(through, _)| *through <= settled) {
             self.compactor.set_snapshot(consensus, through, state);
         }
@@ -291,9 +282,6 @@ impl Service {
             // The clients of a deposed leader's puts wait until it hears from its successor, which answers a campaign.
             Leadership::Leaderless if self.replies.pending_proposals() > 0 => consensus.hurry_election(),
             Leadership::Following(_) | Leadership::Leaderless => {}
-        }
-        if self.options.makes(Mistake::RedirectInLimbo) && matches!(before, Leadership::Leading(_)) {
-            mistakes::redirect_proposed(self, consensus);
         }
         // Handle the waiting requests again as if they had just arrived. That is safe because none is in the log yet.
         for request in self.waiting.take_all() {
@@ -406,12 +394,11 @@ impl Service {
         if self.waiting.reads.is_empty() || self.has_apply_backlog {
             return;
         }
-        let (replies, options) = (&self.replies, &self.options);
         let has_lease = consensus.lease_left().is_some();
         let ready = self
             .waiting
             .reads
-            .take_ready(|held| held.extra.is_reached(&held.request, self.applied, has_lease, replies, options));
+            .take_ready(|held| held.extra.is_reached(&held.request, self.applied, has_lease, &self.replies));
         for held in ready {
             log_served(consensus, &held.request, "held get");
             self.answer_get(consensus, held.request);
@@ -478,9 +465,6 @@ impl Service {
         let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader accepts puts");
         debug!("the put of client {client} is entry {at}; {} is to answer it", put.answerer);
         self.replies.sync_with_log(consensus, None);
-        if self.options.makes(Mistake::AnswerBeforeQuorum) {
-            return self.answer_put(consensus, &put);
-        }
         self.replies.note_proposed(at, &put);
     }
 

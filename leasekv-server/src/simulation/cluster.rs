@@ -89,7 +89,6 @@ impl Cluster {
 
     pub(crate) fn new(plan: &Plan, has_large: bool, mut rng: Xoshiro256PlusPlus) -> Cluster {
         let (mut options, limits) = pick_limits(plan, has_large, &mut rng);
-        options.consensus.mistake = plan.mistake;
         if let Some(lease) = plan.lease {
             options.consensus.timing.lease = lease;
             options.shortest_lease = lease;

@@ -10,7 +10,8 @@
 //! | --- | --- |
 //! | this one | plays runs, and has the long ones |
 //! | `seeds` | what a seed picks, and the tests with random seeds |
-//! | `mistakes` | the deliberate bugs that those must find |
+//! | `mistakes` | the deliberate bugs in forwarding that those must find |
+//! | `searches` | choices of seeds that suit the bugs which are planted in consensus |
 //! | `system` | the simulated operating system |
 //! | `world`, `cluster`, `event` | a run, its servers, and its queue of events |
 //! | `limits` | the small limits of a run |
@@ -45,6 +46,7 @@ mod mistakes;
 mod operators;
 mod process;
 mod scenarios;
+mod searches;
 mod seeds;
 mod service;
 mod short_runs;

@@ -117,7 +117,7 @@ pub(super) fn assert_no_violations(seeds: impl Iterator<Item = u64> + Send) -> C
 }
 
 /// The seeds of `SEEDS=A..B`, or else the `usual` ones. With `KIND=long`, for example, only those of that kind.
-fn chosen_seeds(usual: Range<u64>) -> impl Iterator<Item = u64> + Send {
+pub(super) fn chosen_seeds(usual: Range<u64>) -> impl Iterator<Item = u64> + Send {
     let kind = env::var("KIND").ok().filter(|kind| !kind.is_empty());
     let is_meant =
         move |seed: &u64| kind.as_ref().is_none_or(|kind| format!("{:?}", Kind::of(*seed)).eq_ignore_ascii_case(kind));

@@ -19,7 +19,6 @@ use super::machine::Machine;
 use super::operators::{OPERATORS, Operators, outlives_removal};
 use crate::member::forwarding;
 use crate::server::process::links::REFUSED_BACKOFF;
-use leasekv::consensus::mistakes::Mistake;
 
 /// The first `members` offer only the previous log version if they start before `until`, as the last release does, or this
 /// one with `--hold-version`. So later faults and restarts make a rolling upgrade.
@@ -33,7 +32,6 @@ pub(crate) struct Hold {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) members: usize,
-    pub(crate) mistake: Option<Mistake>,
     pub(crate) forwarding_mistake: Option<forwarding::Mistake>,
     /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
     pub(crate) lease: Option<Duration>,
@@ -85,7 +83,6 @@ impl Default for Plan {
     fn default() -> Self {
         Plan {
             members: 3,
-            mistake: None,
             forwarding_mistake: None,
             lease: None,
             has_quorum_reads: true,

@@ -50,16 +50,14 @@ def parse_options() -> argparse.Namespace:
     add("--members", type=int, default=3, choices=range(FEWEST_VOTERS, MOST_VOTERS + 1), help="at first (default: 3)")
     add("--faults", type=fault_names, default=FAULTS, metavar="NAME,...", help=f"some of: {', '.join(FAULTS)}")
     add("--patience", type=float, default=30, metavar="SECONDS", help="for recovery after a healing (default: 30)")
-    add("--mistake", metavar="NAME", help="a deliberate bug to find: LearnersCount or LeaseSurvivesRestart")
     lasting = f"instead, play lasting faults, each for a minute: all, or some of {', '.join(DEGRADATIONS)}"
     add("--sick", nargs="+", default=[], choices=["all", *DEGRADATIONS], metavar="NAME", help=lasting)
     add("--update-from", type=Path, metavar="PROGRAM", help="instead, check that an update raises no false alarm")
     return parser.parse_args()
 
 
-def build(*, with_mistakes: bool) -> Path:
+def build() -> Path:
     command = ["cargo", "build", "--locked", "--package", "leasekv-server", "--message-format=json-render-diagnostics"]
-    command += ["--features", "mistakes"] if with_mistakes else []
     if not shutil.which("cargo"):
         raise CannotRun("cargo is not on the PATH; name a program with --server")
     done = subprocess.run(command, cwd=Path(__file__).parent, stdout=subprocess.PIPE, check=False)
@@ -113,8 +111,6 @@ def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[s
     except Violation as violation:
         yield f"at the start: {violation}"
         return
-    if options.mistake and "deliberate mistake" not in cluster.servers[0].log.read_text():
-        raise CannotRun("--mistake needs a server that was built with `--features mistakes`")
     if update or options.sick:
         degradations = DEGRADATIONS if "all" in options.sick else options.sick
         yield from play_long_rounds(cluster, options.seed, update, degradations, say)
@@ -138,7 +134,7 @@ def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[s
 
 def test(options: argparse.Namespace) -> bool:
     check_machine()
-    program = options.server or build(with_mistakes=bool(options.mistake))
+    program = options.server or build()
     if not program.is_file():
         raise CannotRun(f"{program} is not a file")
     network = Network(MOST_VOTERS + 2)
@@ -150,8 +146,6 @@ def test(options: argparse.Namespace) -> bool:
         copy = Path(shutil.copy(program, directory))
         with closing(Cluster(copy, network, directory / "run", tls=options.tls, patience=options.patience)) as cluster:
             cluster.common_options += ["--reads", "lease"] if options.lease else []
-            if options.mistake:
-                cluster.environment["LEASEKV_MISTAKE"] = options.mistake
             violations = list(find_violations(cluster, options))
         violations = cluster.panics() + violations
         copy.unlink()

@@ -29,7 +29,7 @@ impl<C: Hash> Log<C> {
         // An entry's age is only ever compared with timeouts. Cap each age at the longest of these timeouts, so that
         // states which behave alike get the same hash.
         let lease = configurations.iter().map(|(_, it)| it.lease).fold(timing.lease, Ord::max);
-        let limit = options.commit_deferral(lease).max(timing.quorum_doubt);
+        let limit = timing.commit_deferral(lease).max(timing.quorum_doubt);
         let limit = limit.max(timing.max_response_timeout());
         (base.id, &base.term_starts, configurations).hash(hasher);
         scale.age(base.held_since, limit).hash(hasher);

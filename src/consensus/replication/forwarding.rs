@@ -15,7 +15,6 @@ use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
 use crate::consensus::members::nth_largest;
 use crate::consensus::message::{Append, AppendOutcome, Body, Receipt};
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::options::Storage;
 use crate::consensus::types::Index;
 use crate::id::Id;
@@ -26,7 +25,7 @@ pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
     match outcome {
         // The entries are not durable yet. Do not make the next follower in the chain wait for this disk: forward the
         // append now, and acknowledge directly to the leader after the sync.
-        AppendOutcome::Matched(matched) if receipts::awaited_write(core).is_some() => {
+        AppendOutcome::Matched(matched) if core.awaited_write().is_some() => {
             let pending = PendingReceipt {
                 response_wanted: append.response_wanted,
                 ..PendingReceipt::new(core.term, leader, matched, append.sent_at)
@@ -59,9 +58,7 @@ pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
 pub(super) fn commit_on_route<C: Command>(core: &mut Core<C>, leader: Id, receipts: &[Receipt], matched: Index) {
     // A follower may commit on its own only if membership is fixed. With an outdated list of voters, it could miscount
     // the quorum.
-    let knows_voters = !core.options.members_change;
-    let knows_voters = knows_voters || core.options.makes(Mistake::RouteIsNoQuorum);
-    if !knows_voters {
+    if core.options.members_change {
         return;
     }
     let mut holders = vec![(core.own_id(), matched)];
@@ -77,7 +74,6 @@ pub(super) fn commit_on_route<C: Command>(core: &mut Core<C>, leader: Id, receip
     }
     let leader_holds = core.options.storage == Storage::Memory;
     let needed = core.members.quorum() - usize::from(leader_holds);
-    let needed = if core.options.makes(Mistake::RouteIsNoQuorum) { 1 } else { needed };
     let held = nth_largest(needed, holders.iter().map(|(_, index)| *index)).min(matched);
     if core.is_of_this_term(held) {
         core.commit_at_least(held);

@@ -14,7 +14,6 @@ use crate::consensus::core::Core;
 use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
 use crate::consensus::message::{Body, SnapshotPart, SnapshotResponse};
-use crate::consensus::mistakes::{self, Mistake};
 use crate::consensus::replication::receipts;
 use crate::consensus::snapshot::{IncomingSnapshot, Snapshot, SnapshotState};
 use crate::consensus::types::{Index, LogId};
@@ -51,8 +50,7 @@ pub(crate) fn receive_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Sn
 
 /// Whether the snapshot ending at `last` covers any entry that this replica lacks.
 fn is_needed<C: Command>(core: &Core<C>, last: LogId) -> bool {
-    let is_new = last.index > core.log.commit_index() && !core.log.holds(last);
-    is_new || core.options.makes(Mistake::InstallOverNewer)
+    last.index > core.log.commit_index() && !core.log.holds(last)
 }
 
 /// Replaces the log with the received snapshot, whose decoded contents are `state`. Keeps the log and returns `false`
@@ -69,13 +67,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn SnapshotSta
         info!("installing a snapshot through index {} of term {}", last.index, last.term);
         let snapshot =
             Snapshot { last, term_starts: term_starts.clone(), configuration: incoming.configuration.clone(), state };
-        match core.options.makes(Mistake::InstallOverNewer) {
-            true => core.log.reset_unchecked(core.now, &snapshot),
-            false => core.log.reset_to_snapshot(core.now, &snapshot),
-        }
-        if core.options.makes(Mistake::HeldSinceLost) {
-            mistakes::forget_base_time(&mut core.log);
-        }
+        core.log.reset_to_snapshot(core.now, &snapshot);
         core.snapshot = Some(snapshot);
         core.apply_configuration();
         core.admit_if_caught_up();

@@ -6,7 +6,6 @@ use crate::consensus::core::Core;
 use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
 use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, Receipt};
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::time::Time;
 use crate::consensus::types::Index;
 use crate::id::Id;
@@ -27,7 +26,8 @@ pub(super) fn respond<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
 
 /// Sends an acknowledgement now if the log is durable, and otherwise after the sync.
 pub(super) fn acknowledge<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
-    match awaited_write(core) {
+    // The leader counts an acknowledgement towards a quorum, so the entries must survive a crash (Figure 2).
+    match core.awaited_write() {
         Some(number) => {
             if core.merges_repeated_receipts() && pending.response_wanted {
                 core.write_tracker.drop_repeated_receipt(number, &pending);
@@ -50,7 +50,7 @@ pub(crate) fn on_durable<C: Command>(core: &mut Core<C>) {
 /// If a disk sync is pending, sends the leader a response that acknowledges nothing. This sign of life keeps the leader
 /// from mistaking a slow disk for a crash.
 pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent_at: Time) {
-    if awaited_write(core).is_some() {
+    if core.awaited_write().is_some() {
         let nothing = AppendOutcome::Matched(Index::ZERO);
         send(core, leader, Vec::new(), nothing, sent_at);
     }
@@ -61,14 +61,6 @@ pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent
 pub(super) fn is_report_due<C: Command>(core: &Core<C>, sent_at: Time) -> bool {
     let is_old = |oldest| sent_at.since(oldest) >= core.options.timing.heartbeat_interval;
     core.reports_long_syncs() && core.write_tracker.oldest_unacknowledged(core.term).is_some_and(is_old)
-}
-
-/// The sequence number of the disk write that must finish before this follower may acknowledge entries; `None` if
-/// everything is durable.
-pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {
-    // The leader counts an acknowledgement towards a quorum, so the entries must survive a crash (Figure 2).
-    let awaited = core.awaited_write();
-    awaited.filter(|_| !core.options.makes(Mistake::ReceiptBeforeSync))
 }
 
 pub(super) fn own_receipt<C: Command>(core: &Core<C>, outcome: AppendOutcome) -> Receipt {

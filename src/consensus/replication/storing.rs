@@ -7,7 +7,6 @@ use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Entry};
 use crate::consensus::log::Log;
 use crate::consensus::message::{Append, AppendOutcome};
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 
@@ -99,9 +98,6 @@ fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) 
             core.log.append(core.now, entry.clone());
         }
         core.apply_configuration();
-    }
-    if core.options.makes(Mistake::TruncateMatching) {
-        core.log.truncate_after(last.index.max(core.log.commit_index()));
     }
     Ok(last.index)
 }

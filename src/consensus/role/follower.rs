@@ -11,7 +11,6 @@ use super::voter;
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
 use crate::consensus::message::{Body, VoteRequest};
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::time::Time;
 use crate::consensus::timers::Timer;
 use crate::consensus::types::Term;
@@ -227,7 +226,6 @@ impl Follower {
         // Refuse while the leader is heard, so that a replica which was cut off cannot depose it (thesis §4.2.3, §9.6).
         // The lease does not rely on this refusal.
         let hears_leader = heard_at.is_some_and(|at| core.listened_until().since(at) < stickiness);
-        let hears_leader = hears_leader && !core.options.makes(Mistake::NoPreVoteRefusal);
         let may_vote = voter::may_vote_for(core, request.last);
         if !hears_leader && request.last < core.log.last() {
             // The leader seems to be gone, but the candidate's log is behind this replica's. So this replica is the

@@ -14,7 +14,6 @@ use ::log::info;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
 use crate::consensus::lease::{self, Lease};
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::replication::replicator::Replicator;
 use crate::consensus::timers::Timer;
 use crate::consensus::types::{Index, LogId};
@@ -33,8 +32,6 @@ impl Leader {
         core.leader = Some(core.own_id());
         core.is_newcomer = false;
         let earliest_commit_time = lease::earliest_commit_time(core);
-        let earliest_commit_time =
-            if core.options.makes(Mistake::NoDeferral) { core.now } else { earliest_commit_time };
         let replicator = Replicator::new(core, last_log_ids, earliest_commit_time);
         let (last, commit) = (core.log.last_index(), core.log.commit_index());
         let wait = || match earliest_commit_time.since(core.now).as_millis() {
@@ -71,7 +68,6 @@ impl Leader {
         // The lease runs from the entry's creation, not from now. A successor counts its wait from when it received the
         // entry, which is after the creation, but may be long before this commit (`lease.rs`).
         let created_at = core.log.held_since(held).expect("an entry that a quorum holds is in the leader's log");
-        let created_at = if core.options.makes(Mistake::LeaseFromAnswer) { core.now } else { created_at };
         if !self.lease.was_held() {
             info!("first commit of term {}: through index {held}", core.term);
         }
@@ -89,7 +85,6 @@ impl Leader {
         // entry has a later term can still win. So only entries of this term count; they commit all before them
         // (§5.4.2).
         let may_count = core.is_of_this_term(held);
-        let may_count = may_count || core.options.makes(Mistake::CommitOlderTerms);
         // Until its lease ends, a deposed leader may serve reads, which would miss what is committed here (`lease.rs`).
         let has_waited = core.now >= self.replicator.earliest_commit_time();
         (has_waited && held > core.log.commit_index() && may_count).then_some(held)

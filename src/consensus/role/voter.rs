@@ -5,7 +5,6 @@ use ::log::{debug, info};
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
 use crate::consensus::message::VoteRequest;
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::types::LogId;
 use crate::id::Id;
 
@@ -15,7 +14,6 @@ pub(crate) fn may_vote_for<C: Command>(core: &Core<C>, last: LogId) -> bool {
     // lower index. A quorum has each committed entry, and the winner needs a vote from that quorum. So every leader has
     // all committed entries (§5.4.1).
     let is_up_to_date = last >= core.log.last();
-    let is_up_to_date = is_up_to_date || core.options.makes(Mistake::NoUpToDateCheck);
     // A replica with an empty log may have lost its data, so two rules are added to standard Raft:
     // - Electing a candidate with an empty log starts a new cluster. Vote for one only if bootstrapping is allowed.
     // - If this replica started empty, it may have forgotten votes and entries. It must catch up before it votes in an
@@ -49,7 +47,6 @@ pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteR
     // One vote in a term, so that no two candidates can both get a quorum (§5.2). The same candidate may ask again,
     // because the response may have been lost.
     let is_free = core.voted_for.is_none_or(|other| other == candidate);
-    let is_free = is_free || core.options.makes(Mistake::VoteTwice);
     let granted = is_free && may_vote_for(core, request.last);
     if granted {
         if core.voted_for != Some(candidate) {

@@ -3,7 +3,6 @@
 use super::configuration::Configuration;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::node::Consensus;
 use crate::consensus::role::Role;
 use crate::consensus::role::leader::Leader;
@@ -38,9 +37,7 @@ impl Leader {
     fn may_configure<C: Command>(core: &Core<C>) -> bool {
         let (log, options) = (&core.log, &core.options);
         let has_committed = core.is_of_this_term(log.commit_index());
-        let has_committed = has_committed || options.makes(Mistake::ChangeBeforeOwnCommit);
         let is_last_change_committed = log.configuration_index() <= log.commit_index();
-        let is_last_change_committed = is_last_change_committed || options.makes(Mistake::OverlappingChanges);
         options.members_change && has_committed && is_last_change_committed
     }
 

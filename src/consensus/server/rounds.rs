@@ -47,7 +47,6 @@
 //!   leader, so it says nothing about a read that arrived elsewhere meanwhile.
 
 use crate::consensus::entry::Command;
-use crate::consensus::mistakes::Mistake;
 use crate::consensus::node::Consensus;
 use crate::consensus::role::Role;
 use crate::consensus::time::Time;
@@ -85,12 +84,6 @@ impl<C: Command> Consensus<C> {
     /// [requests a round](Self::request_round), and the caller asks again later. Always `false` unless this replica leads.
     pub fn confirm_request(&mut self, request: ReadIndexRequest) -> bool {
         let needs_no_round = self.is_leader() && self.has_own_commit() && self.is_quorum_with_asker(request);
-        if needs_no_round
-            && self.core.options.makes(Mistake::RequestConfirmsOthers)
-            && let Role::Leader(leader) = &mut self.role
-        {
-            leader.replicator.fake_echo(request.asker, self.core.now);
-        }
         let is_confirmed = needs_no_round || self.has_confirmed(request.arrived_at);
         if !is_confirmed {
             self.request_round(request.arrived_at);
@@ -105,12 +98,9 @@ impl<C: Command> Consensus<C> {
     /// Whether the asker is a second voter beside the leader, which always is one, and two voters are a quorum.
     fn is_quorum_with_asker(&self, ReadIndexRequest { asker, incarnation, .. }: ReadIndexRequest) -> bool {
         let core = &self.core;
-        let is_voter = core.members.is_voter(asker) || core.options.makes(Mistake::LearnerRequestCounts);
-        let is_second_voter = match asker == core.own_id() {
-            true => core.options.makes(Mistake::OwnRequestCounts),
-            false => is_voter && incarnation.is_some() && incarnation == core.known_incarnation(asker),
-        };
-        is_second_voter && core.members.quorum() <= 2
+        let is_second_voter = asker != core.own_id() && core.members.is_voter(asker);
+        let remembers_votes = incarnation.is_some() && incarnation == core.known_incarnation(asker);
+        is_second_voter && remembers_votes && core.members.quorum() <= 2
     }
 }
 

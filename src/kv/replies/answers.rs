@@ -52,7 +52,7 @@ use crate::routes::{Routes, Silence};
 #[derive(Clone, Debug)]
 pub(in crate::kv) struct Replies {
     pub(super) own: Id,
-    pub(in crate::kv) proposed: ProposedPuts,
+    pub(super) proposed: ProposedPuts,
     pub(super) ledger: Ledger,
     /// The highest known applied index of each replica, including this one.
     pub(super) applied: BTreeMap<Id, Index>,

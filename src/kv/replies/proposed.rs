@@ -15,7 +15,7 @@ use crate::kv::command::{Command, Put};
 
 /// The puts that this replica has added to the log, by the index and term of their entries.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kv) struct ProposedPuts(pub(in crate::kv) BTreeMap<(Index, Term), Arc<Put>>);
+pub(super) struct ProposedPuts(pub(super) BTreeMap<(Index, Term), Arc<Put>>);
 
 impl ProposedPuts {
     pub(super) fn len(&self) -> usize {

@@ -6,7 +6,6 @@ use std::io;
 
 use super::errors::Failure;
 use super::files::Files;
-use super::mistakes::Mistake;
 use super::settings::Settings;
 
 /// Access to a directory's files. Once a change has failed, the state of the disk is unknown, so every later change is
@@ -75,11 +74,7 @@ impl<F: Files> Access<F> {
 
     /// Waits until a file's contents are durable.
     pub(super) fn sync(&mut self, it: &mut Handle<F::File>) -> Result<(), Failure> {
-        let tries_again = self.settings.injects(Mistake::SyncRetried);
-        self.modify("sync it", &it.name, |files| match files.sync(&mut it.file) {
-            Err(_) if tries_again => files.sync(&mut it.file),
-            result => result,
-        })
+        self.modify("sync it", &it.name, |files| files.sync(&mut it.file))
     }
 
     /// Renames a file and makes the new name durable.

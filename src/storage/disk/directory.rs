@@ -14,7 +14,6 @@ use super::header::{self, DirectoryOwner, LATEST_FORMAT, SEEDED_FORMAT};
 use super::item::{HardState, Item};
 use super::listing::Listing;
 use super::log::{self, Bounds, Log, Segment};
-use super::mistakes::Mistake;
 use super::names;
 use super::real::RealFiles;
 use super::recovered::RecoveredItem;
@@ -316,10 +315,6 @@ impl<F: Files> Directory<F> {
                 ValidLog::Nothing => self.next_frame,
             },
         };
-        if self.access.settings.injects(Mistake::LogCutBeforeSnapshot) {
-            self.bounds = bounds;
-            self.remove_obsolete()?;
-        }
         unfinished.end(&mut self.access, bounds.log_from)?;
         self.bounds = bounds;
         self.snapshots.push(index);
@@ -481,9 +476,6 @@ fn check_owner<F: Files>(access: &Access<F>, owner: DirectoryOwner) -> Result<u3
 fn repair_and_sync<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("the log has at least one segment");
     let mut file = access.open(&names::segment(segment.number))?;
-    if access.settings.injects(Mistake::StartNotSynced) {
-        return Ok(file);
-    }
     if log.torn.is_some() {
         access.set_length(&mut file, segment.bytes)?;
     }

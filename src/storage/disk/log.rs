@@ -11,7 +11,6 @@ use super::errors::{Damage, OpenError, TornTail};
 use super::files::Files;
 use super::frame::{self, Fault, Frame, FrameOwner};
 use super::item::{HardState, Item, Items};
-use super::mistakes::{self, Mistake};
 use super::names;
 use super::recovered::{Entry, RecoveredItem, Visitor};
 
@@ -158,7 +157,7 @@ impl<F: Files> Reader<'_, F> {
             // Frames are numbered consecutively. But the log's first frame may have any number, because older segments
             // may have been deleted.
             let expected = (at > 0 || !is_first).then_some(self.log.next_frame);
-            let frame = match self.frame(file, number, at, expected) {
+            let frame = match frame::read(file, FrameOwner::Segment(number), at, expected) {
                 Ok(Some(frame)) => frame,
                 Ok(None) if at > 0 || (is_last && !is_first) => return Ok(last_frame),
                 Ok(None) => {
@@ -184,15 +183,6 @@ impl<F: Files> Reader<'_, F> {
         }
     }
 
-    fn frame(&self, bytes: &[u8], number: u64, at: usize, expected: Option<u64>) -> Result<Option<Frame>, Fault> {
-        let owner = FrameOwner::Segment(number);
-        let read = frame::read(bytes, owner, at, expected);
-        if read.is_err() && self.access.settings.injects(Mistake::TornTakenForWhole) {
-            return mistakes::read_without_checksum(bytes, owner, at).map_or(read, |frame| Ok(Some(frame)));
-        }
-        read
-    }
-
     /// Classifies an unreadable frame. Returns `Ok` if it is a torn write that a crash has left at the end of the log.
     ///
     /// # Errors
@@ -207,9 +197,6 @@ impl<F: Files> Reader<'_, F> {
         may_be_torn: bool,
     ) -> Result<Damage, Damage> {
         let mut damage = self.damage(number, at, fault.found);
-        if may_be_torn && self.access.settings.injects(Mistake::DamageTakenForEnd) {
-            return Ok(damage);
-        }
         if !fault.is_torn || !may_be_torn {
             return Err(damage);
         }

@@ -24,7 +24,6 @@
 //! | [`writer`] | a thread that writes, so that other threads need not wait for the disk |
 //! | [`history`] | reading old and present files together, while the replica runs |
 //! | [`inspect`] | a description of a directory's contents, for people |
-//! | `mistakes` | classic bugs that can be injected, to test the tests |
 
 mod access;
 pub mod batch;
@@ -38,7 +37,6 @@ pub mod inspect;
 pub mod item;
 mod listing;
 pub mod log;
-pub mod mistakes;
 mod names;
 pub mod real;
 pub mod recovered;

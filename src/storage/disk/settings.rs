@@ -1,7 +1,6 @@
 //! The settings with which a replica's directory is opened.
 
 use super::header::FIRST_FORMAT;
-use super::mistakes::Mistake;
 
 /// The maximum space that is preallocated at the end of a log segment's file. More would slow down startup, which reads
 /// the unused space too.
@@ -14,8 +13,6 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// The format version for a newly created directory.
     pub first_format: u32,
-    /// A bug to inject into the disk module, to verify that the tests catch it.
-    pub mistake: Option<Mistake>,
 }
 
 impl Default for Settings {
@@ -27,16 +24,11 @@ impl Default for Settings {
 impl Settings {
     /// The default settings, except for [`Settings::segment_bytes`].
     pub fn with_segment_bytes(segment_bytes: u64) -> Settings {
-        Settings { segment_bytes, first_format: FIRST_FORMAT, mistake: None }
+        Settings { segment_bytes, first_format: FIRST_FORMAT }
     }
 
     /// The number of bytes by which a segment's file grows at a time.
     pub(super) fn preallocation_bytes(&self) -> u64 {
         (self.segment_bytes / 16).clamp(1, MAX_PREALLOCATED_BYTES)
-    }
-
-    /// Whether the bug `mistake` is injected. Only tests can inject bugs.
-    pub fn injects(&self, mistake: Mistake) -> bool {
-        cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }
 }

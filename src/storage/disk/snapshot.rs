@@ -8,7 +8,6 @@ use super::errors::{Damage, Failure, OpenError};
 use super::files::Files;
 use super::frame::{self, FrameOwner};
 use super::item::{Item, Items};
-use super::mistakes::Mistake;
 use super::names;
 use super::recovered::{MAX_EXTRA_BYTES, RecoveredItem, SnapshotMeta, Visitor};
 
@@ -70,10 +69,6 @@ impl<File> SnapshotWriter<File> {
         let bytes = self.bytes;
         self.append(access, &Item::End { bytes, log_from })?;
         let name = names::snapshot(self.index);
-        if access.settings.injects(Mistake::SnapshotRenamedBeforeSync) {
-            access.rename(&temporary(self.index), &name)?;
-            return access.sync(&mut self.file);
-        }
         access.sync(&mut self.file)?;
         access.rename(&temporary(self.index), &name)
     }

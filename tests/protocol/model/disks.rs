@@ -3,21 +3,13 @@
 //!
 //! Only some of the disks are slow. On the others, writes are durable immediately, which reduces the number of states.
 
-use leasekv::consensus::mistakes::Mistake;
 use leasekv::id::Id;
-use leasekv::replica::Options;
 
 use super::bounded::BoundedModel;
 use super::event::Event;
 use super::options::{TICK, coarse, leased, with_disks};
 use super::scenes::three::{beginning, just_leased, leased_by_one_that_restarted, with_leader};
-use super::{check, check_widely, expect_violation};
-
-/// Gives each replica a disk and, if `mistake` is set, a deliberate bug.
-fn options_with(mut options: Options, mistake: Option<Mistake>) -> Options {
-    options.consensus.mistake = mistake;
-    with_disks(options)
-}
+use super::{check, check_widely};
 
 /// A model check in which a replica crashes during an election, before or after its vote is durable.
 fn voting() -> BoundedModel {
@@ -33,9 +25,22 @@ fn voting() -> BoundedModel {
     }
 }
 
+/// A model check of a new cluster's first election and first entry. All disks are slow, so any vote or receipt could
+/// leave before its sync.
+fn founding() -> BoundedModel {
+    BoundedModel {
+        scenes: vec![beginning(&with_disks(coarse())).with_slow_disks(&[0, 1, 2])],
+        must_happen: vec![Event::Elected],
+        may_crash: Vec::new(),
+        active: vec![Id(0)],
+        max_timeouts: 5,
+        ..voting()
+    }
+}
+
 /// A model check in which the leader has a slow disk, so a put can be committed by the followers' copies alone. The
 /// leader crashes before or after its own copy is durable.
-fn leading(mistake: Option<Mistake>) -> BoundedModel {
+fn leading() -> BoundedModel {
     BoundedModel {
         must_happen: vec![
             Event::Elected,
@@ -53,7 +58,7 @@ fn leading(mistake: Option<Mistake>) -> BoundedModel {
         max_puts: 1,
         may_crash: vec![Id(0)],
         max_crashes: 1,
-        ..BoundedModel::from(vec![with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[0])])
+        ..BoundedModel::from(vec![with_leader(&with_disks(coarse()), false).with_slow_disks(&[0])])
     }
 }
 
@@ -62,17 +67,14 @@ fn following() -> BoundedModel {
     BoundedModel {
         must_happen: vec![Event::Elected, Event::Answered, Event::LostUnsynced],
         may_crash: vec![Id(1)],
-        ..BoundedModel {
-            scenes: vec![with_leader(&with_disks(coarse()), false).with_slow_disks(&[1])],
-            ..leading(None)
-        }
+        ..BoundedModel { scenes: vec![with_leader(&with_disks(coarse()), false).with_slow_disks(&[1])], ..leading() }
     }
 }
 
 /// A model check in which a leader is deposed while it holds a lease. It covers restarts of the leader, and of the
 /// follower whose acknowledgement granted the lease. Clocks do not drift.
-fn leasing(mistake: Option<Mistake>) -> BoundedModel {
-    let options = options_with(leased(), mistake);
+fn leasing() -> BoundedModel {
+    let options = with_disks(leased());
     BoundedModel {
         must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::LeaderRestarted, Event::Elected],
         max_term: 3,
@@ -89,6 +91,11 @@ fn leasing(mistake: Option<Mistake>) -> BoundedModel {
 }
 
 #[test]
+fn a_new_cluster_claims_nothing_before_it_is_durable() {
+    check("disks, founding", founding());
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_voter_that_crashes_keeps_its_promises() {
     check("disks, voting", voting());
@@ -97,7 +104,7 @@ fn a_voter_that_crashes_keeps_its_promises() {
 #[test]
 #[ignore = "slow"]
 fn a_put_is_safe_though_its_leader_crashes() {
-    check("disks, leading", leading(None));
+    check("disks, leading", leading());
 }
 
 #[test]
@@ -107,28 +114,7 @@ fn a_put_is_safe_though_its_follower_crashes() {
 
 #[test]
 fn a_lease_is_safe_though_replicas_restart() {
-    check("disks, leasing", leasing(None));
-}
-
-#[test]
-fn mistakes_about_disks_are_found() {
-    const EARLY: &str = "nothing is claimed before it is durable";
-    const LOST: &str = "a quorum holds what is committed";
-    // These two mistakes already break the first election, so the search starts before it.
-    for mistake in [Mistake::VoteBeforeSync, Mistake::ReceiptBeforeSync] {
-        let new_cluster = beginning(&options_with(coarse(), Some(mistake)));
-        let model = BoundedModel {
-            scenes: vec![new_cluster.with_slow_disks(&[0, 1, 2])],
-            may_crash: Vec::new(),
-            active: vec![Id(0)],
-            max_timeouts: 5,
-            ..voting()
-        };
-        expect_violation(&format!("{mistake:?}"), model, EARLY);
-    }
-    expect_violation("commits", leading(Some(Mistake::LeaderCountsUnsynced)), LOST);
-    expect_violation("restarts", leasing(Some(Mistake::LeaseSurvivesRestart)), LOST);
-    expect_violation("ages", leasing(Some(Mistake::RestoredTooOld)), "lease");
+    check("disks, leasing", leasing());
 }
 
 #[test]
@@ -137,9 +123,9 @@ fn crashes_do_no_harm_widely() {
     let wide = |name, bounded| check_widely(name, bounded);
     let both = |bounded: BoundedModel| BoundedModel { max_crashes: 2, may_crash: vec![Id(0), Id(1)], ..bounded };
     wide("disks, voting", both(voting()));
-    wide("disks, leading", both(leading(None)));
+    wide("disks, leading", both(leading()));
     wide("disks, following", both(following()));
-    wide("disks, leasing", both(leasing(None)));
+    wide("disks, leasing", both(leasing()));
     let slow = with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2]);
-    wide("disks, all slow", BoundedModel { scenes: vec![slow], ..both(leading(None)) });
+    wide("disks, all slow", BoundedModel { scenes: vec![slow], ..both(leading()) });
 }

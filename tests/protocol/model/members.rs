@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasekv::consensus::image::StorageImage;
-use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{
     self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term, Time,
 };
 use leasekv::id::Id;
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 use super::assert_on_page;
 use super::options::{TICK, batched, with_disks};
@@ -299,7 +298,6 @@ fn configuration(replica: &Consensus<Put>) -> &Configuration {
 struct Search {
     scene: Scene,
     budget: Budget,
-    mistake: Option<Mistake>,
 }
 
 impl Model for Search {
@@ -308,7 +306,7 @@ impl Model for Search {
 
     /// Builds the initial state: replica 0 is the leader, and all replicas have its log.
     fn init_states(&self) -> Vec<Cluster> {
-        let options = Options { members_change: true, mistake: self.mistake, ..with_disks(batched()).consensus };
+        let options = Options { members_change: true, ..with_disks(batched()).consensus };
         let first = |lease| Configuration::initial(INITIAL_MEMBERS.map(|id| (id, String::new())), lease);
         let join = Change::Join { id: NEW_MEMBER, address: String::new(), ticket: 0 };
         let first = match self.scene {
@@ -411,23 +409,22 @@ impl Model for Search {
     }
 }
 
-impl Search {
-    fn run(self) -> impl Checker<Search> {
-        let checker = self.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-        println!(
-            "{self:?}: {} states, {} different, depth {}",
-            checker.state_count(),
-            checker.unique_state_count(),
-            checker.max_depth()
-        );
-        checker
-    }
-}
-
-/// Fails if a guarantee is violated. Returns the number of different states.
+/// Fails if a guarantee is violated, or an expected state is never reached. Returns the number of different states.
 fn check(scene: Scene, budget: Budget) -> usize {
-    let search = Search { scene, budget, mistake: None };
-    let checker = search.run();
+    let search = Search { scene, budget };
+    let checker = search.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    println!(
+        "{search:?}: {} states, {} different, depth {}",
+        checker.state_count(),
+        checker.unique_state_count(),
+        checker.max_depth()
+    );
+    // A violation ends the search, perhaps before an expected state. So name all violations before the first failure.
+    for promise in search.properties().iter().filter(|it| it.expectation == Expectation::Always) {
+        if let Some(path) = checker.discovery(promise.name) {
+            println!("broken: {}, by {:?}", promise.name, path.into_actions());
+        }
+    }
     checker.assert_properties();
     checker.unique_state_count()
 }
@@ -456,22 +453,6 @@ fn changes_of_the_lease_are_safe() {
     let longer = check(Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS);
     let shorter = check(Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS);
     assert_on_page("leases", &format!("| {longer}; {shorter} |"));
-}
-
-/// Injects deliberate bugs into consensus. For each one, the search must find a violation of the listed property.
-#[test]
-#[ignore = "slow"]
-fn mistakes_about_configurations_are_found() {
-    for (mistake, scene, budget, promise) in [
-        (Mistake::LearnersCount, Scene::RemoveFirst, FAULTS, COMMITTED_KEPT),
-        (Mistake::OverlappingChanges, Scene::AddFirst, FAULTS, COMMITTED_KEPT),
-        (Mistake::ChangeBeforeOwnCommit, Scene::AddFirst, CONTEST, COMMITTED_KEPT),
-        (Mistake::LongerLeaseTooEarly, Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS, LEASE_SAFE),
-        (Mistake::ShorterLeaseTooLate, Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS, LEASE_SAFE),
-    ] {
-        let search = Search { scene, budget, mistake: Some(mistake) };
-        println!("  {:?}", search.run().assert_any_discovery(promise).into_actions());
-    }
 }
 
 #[test]

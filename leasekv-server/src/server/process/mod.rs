@@ -24,7 +24,6 @@
 //! | `liveness` | decides when a connection between members is dead |
 //! | `digest` | hashes the keyspace for `member verify` |
 //! | `checkpoints` | keeps frozen copies of the keyspace for `member verify` |
-//! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
 //! | `problem` | the reasons why a member is not ready |
 //! | `readiness` | decides whether a member is ready, and which reason it reports |
 //! | `node` | the member with its data directory and clocks |
@@ -54,8 +53,6 @@ pub(crate) mod machine;
 pub(crate) mod max_memory;
 pub(crate) mod memory;
 mod messages;
-#[cfg(feature = "mistakes")]
-mod mistakes;
 pub(crate) mod node;
 pub(crate) mod problem;
 mod readiness;

@@ -177,8 +177,6 @@ impl Node {
             },
         )?;
         let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
-        #[cfg(feature = "mistakes")]
-        let options = super::mistakes::add_to(options)?;
         let mut node = Node::new(settings, clock, identity, directory, recovered, options)?;
         check(&node)?;
         node.boot_clock = BootClock::restore(&settings.data, &mut node.member, clock);

@@ -9,13 +9,12 @@ use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::system::network::Speed;
 use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
-use leasekv::consensus::mistakes::Mistake;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
 /// Returns a cluster with quorum reads, and its machines: the leader, the other voters, and a learner.
-fn cluster(voters: usize, mistake: Option<Mistake>) -> (World, Vec<usize>) {
-    let mut world = quiet_world(1, Plan { members: voters, has_quorum_reads: true, mistake, ..Plan::default() });
+fn cluster(voters: usize) -> (World, Vec<usize>) {
+    let mut world = quiet_world(1, Plan { members: voters, has_quorum_reads: true, ..Plan::default() });
     let learner = usize::from(join(&mut world).0);
     world.settle_down();
     let leader = world.cluster.leader();
@@ -40,7 +39,7 @@ fn round_trips(world: &mut World, member: usize) -> u32 {
 #[test]
 fn a_read_takes_one_round_trip_at_each_of_up_to_three_voters() {
     for (voters, wanted) in [(1, &[0, 1][..]), (2, &[1, 1, 2]), (3, &[1, 1, 1, 2]), (4, &[1, 2, 2, 2, 2])] {
-        let (mut world, members) = cluster(voters, None);
+        let (mut world, members) = cluster(voters);
         spread_out(&members);
         assert_eq!(Vec::from_iter(members.iter().map(|it| round_trips(&mut world, *it))), wanted, "{voters} voters");
     }
@@ -48,7 +47,7 @@ fn a_read_takes_one_round_trip_at_each_of_up_to_three_voters() {
 
 #[test]
 fn it_stays_one_round_trip_after_a_failover_with_a_voter_down_and_slow_disks() {
-    let (mut world, members) = cluster(3, None);
+    let (mut world, members) = cluster(3);
     world.cluster.cut_off(members[0]);
     let writer = world.connect_standalone(members[1]);
     time_of(&mut world, writer, &["SET k v"], 1);
@@ -61,7 +60,7 @@ fn it_stays_one_round_trip_after_a_failover_with_a_voter_down_and_slow_disks() {
 #[test]
 fn the_dollar_of_xread_means_its_arrival_although_a_later_entry_is_committed_with_its_round() {
     for voters in [3, 5] {
-        let (mut world, members) = cluster(voters, None);
+        let (mut world, members) = cluster(voters);
         let (writer, direct) = (world.connect(members[0]), world.connect(members[0]));
         let readers = Vec::from_iter(members.iter().map(|it| world.connect_standalone(*it)).chain([direct]));
         spread_out(&members);
@@ -92,8 +91,8 @@ enum Minority {
 }
 
 /// Whether a read in the minority misses a write that the new leader has acknowledged before.
-fn is_read_stale(minority: Minority, mistake: Option<Mistake>) -> bool {
-    let (mut world, members) = cluster(if matches!(minority, Minority::TwoOfFive) { 5 } else { 3 }, mistake);
+fn is_read_stale(minority: Minority) -> bool {
+    let (mut world, members) = cluster(if matches!(minority, Minority::TwoOfFive) { 5 } else { 3 });
     let cut_off = match minority {
         Minority::Leader | Minority::LeaderWithOldRequest => vec![members[0]],
         Minority::LeaderAndLearner => vec![members[0], members[3]],
@@ -120,20 +119,9 @@ fn is_read_stale(minority: Minority, mistake: Option<Mistake>) -> bool {
 }
 
 #[test]
-fn a_minority_answers_no_read_unless_the_leader_counts_wrongly() {
-    for (minority, mistake) in [
-        (Minority::Leader, Some(Mistake::OwnRequestCounts)),
-        (Minority::LeaderAndLearner, Some(Mistake::LearnerRequestCounts)),
-        (Minority::LeaderWithOldRequest, None),
-        (Minority::TwoOfFive, None),
-    ] {
-        assert!(!is_read_stale(minority, None), "{minority:?}");
-        assert!(mistake.is_none() || is_read_stale(minority, mistake), "{mistake:?} is not found");
+fn a_minority_answers_no_read() {
+    for minority in [Minority::Leader, Minority::LeaderAndLearner, Minority::LeaderWithOldRequest, Minority::TwoOfFive]
+    {
+        assert!(!is_read_stale(minority), "{minority:?} has answered a stale read");
     }
-}
-
-#[test]
-#[should_panic(expected = "has confirmed a read of term 1 after a later election")]
-fn an_old_request_that_confirms_the_leaders_own_reads_is_found() {
-    is_read_stale(Minority::LeaderWithOldRequest, Some(Mistake::RequestConfirmsOthers));
 }

@@ -29,9 +29,6 @@ pub(super) struct SimNode {
     pub(super) clock: Clock,
     /// The inputs that have queued up while the replica is paused. `None` if it is not paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// A stale clock reading from the start of a pause, which the replica uses in its first step after resuming. Only
-    /// set by tests that deliberately inject this mistake (`ClockReadTooEarly`).
-    pub(super) clock_read_at: Option<Duration>,
     /// The time at which the replica's next timer fires, on the simulator's clock.
     pub(super) deadline: Duration,
     /// The arrival time of the previous datagram to this replica. Used to deliver datagrams in order, except for those
@@ -66,7 +63,6 @@ impl SimNode {
                 rate_ppb: drift_rng.random_range(TRUE_RATE_PPB - drift_ppb..=TRUE_RATE_PPB + drift_ppb),
             },
             paused: None,
-            clock_read_at: None,
             deadline: Duration::ZERO,
             last_arrival: Duration::ZERO,
         };

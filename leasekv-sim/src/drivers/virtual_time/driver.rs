@@ -28,7 +28,6 @@ use crate::record::journal::{Fate, MessageNumber};
 use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
 use crate::world::simulation::Simulation;
-use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{Index, Members, Storage, Time};
 use leasekv::id::Id;
 use leasekv::kv::store::Store;
@@ -243,11 +242,6 @@ impl Driver {
             return;
         }
         node.paused = Some(VecDeque::new());
-        let options = node.replica.view().consensus().options();
-        // A deliberate bug for tests: the replica reads its clock before the pause, and trusts that reading after it.
-        if options.makes(Mistake::ClockReadTooEarly) {
-            node.clock_read_at = Some(self.now);
-        }
     }
 
     /// Records in the trace, if there is one, whether an arriving message is delivered, queued or dropped.
@@ -276,17 +270,15 @@ impl Driver {
             }
             self.step_node(index, waiting.drain(..count));
         }
-        self.nodes[index].clock_read_at = None;
     }
 
     /// Runs one step of replica `index`. `inputs` is empty if a timer triggered the step.
-    fn step_node(&mut self, index: usize, inputs: impl IntoIterator<Item = CoreInput>) {
+    pub(super) fn step_node(&mut self, index: usize, inputs: impl IntoIterator<Item = CoreInput>) {
         self.steps += 1;
         self.next_timer = None;
         let now = self.now;
         let node = &mut self.nodes[index];
-        let read_at = node.clock_read_at.take().unwrap_or(now);
-        let clock = node.clock.read(read_at);
+        let clock = node.clock.read(now);
         speaker::set(Some((now, self.roster.replica(index))));
         let mut received = false;
         for input in inputs {

@@ -46,11 +46,14 @@ pub fn run(spec: &RunSpec) -> Run {
 
 /// Like [`run`], but a panic in a replica is reported as a violation, so that the events before it can still be shown.
 pub(crate) fn run_catching_panics(spec: &RunSpec) -> Run {
-    let mut driver = Driver::new(spec);
-    let played = catch_unwind(AssertUnwindSafe(|| {
+    play_catching_panics(Driver::new(spec), |driver| {
         driver.play();
         driver.check_full_restart();
-    }));
+    })
+}
+
+fn play_catching_panics(mut driver: Driver, play: impl FnOnce(&mut Driver)) -> Run {
+    let played = catch_unwind(AssertUnwindSafe(|| play(&mut driver)));
     let stopped = played.err().map(|panic| {
         let message = panic.downcast_ref::<String>().cloned();
         let message = message.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
@@ -86,5 +89,7 @@ fn finish(driver: Driver, stopped: Option<Violation>) -> Run {
 
 #[cfg(test)]
 mod fault_tests;
+#[cfg(test)]
+mod search_tests;
 #[cfg(test)]
 mod tests;

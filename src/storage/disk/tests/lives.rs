@@ -11,7 +11,6 @@ use crate::disk::batch::Batch;
 use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::errors::OpenError;
 use crate::disk::item::HardState;
-use crate::disk::mistakes::Mistake;
 use crate::disk::recovered::SnapshotMeta;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
@@ -53,13 +52,9 @@ struct Lives {
 /// # Errors
 ///
 /// If data was lost, if data appeared that was never written, or if a healthy directory could not be opened.
-pub(super) fn play(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String> {
+pub(super) fn play(seed: u64) -> Result<Counts, String> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let settings = Settings {
-        first_format: crate::disk::header::FIRST_FORMAT,
-        segment_bytes: rng.random_range(200..6_000),
-        mistake,
-    };
+    let settings = Settings::with_segment_bytes(rng.random_range(200..6_000));
     let mut lives = Lives {
         disk: SimulatedDisk::new(rng.random()),
         rng,

@@ -2,12 +2,10 @@
 
 use std::hash::{Hash, Hasher};
 
-use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{Body, Consensus, Envelope, Term, Time};
 use leasekv::id::Id;
-use stateright::Checker;
 
-use super::{Budget, Cluster, Put, Scene, Search, check};
+use super::{Budget, Cluster, Put, Scene, check};
 use crate::model::assert_on_page;
 
 pub(super) const READ_IS_FRESH: &str = "a confirmed read sees all that was committed before it";
@@ -153,12 +151,4 @@ fn rounds_are_safe() {
 #[ignore = "slow"]
 fn rounds_are_safe_while_members_change() {
     assert_on_page("rounds and changes", &format!("| {} |", check(Scene::RemoveFirst, LATE)));
-}
-
-#[test]
-fn mistakes_about_rounds_are_found() {
-    for mistake in [Mistake::OlderAnswerCounts, Mistake::KeepAliveCounts] {
-        let search = Search { scene: Scene::Fixed, budget: LATE, mistake: Some(mistake) };
-        println!("  {:?}", search.run().assert_any_discovery(READ_IS_FRESH).into_actions());
-    }
 }

@@ -3,10 +3,9 @@
 //! The request may be delayed for any time. So its arrival is no step: each later state is checked for what would happen if
 //! it arrived then. A request that waits for a round is like a read at the leader, which `reads.rs` covers.
 
-use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{Consensus, Index, ReadIndexRequest};
 use leasekv::id::Id;
-use stateright::{Checker, Property};
+use stateright::Property;
 
 use super::{Budget, Cluster, FAULTS, Put, Scene, Search, TICK, check};
 use crate::model::assert_on_page;
@@ -78,16 +77,4 @@ fn requests_are_safe_while_members_change() {
 fn requests_are_safe_within_wider_bounds() {
     let (four, contest) = (check(Scene::AddFirst, ASKING), check(Scene::Fixed, Budget { campaigns: 2, ..ASKING }));
     assert_on_page("requests, wider", &format!("| {four}; {contest} |"));
-}
-
-#[test]
-fn mistakes_about_requests_are_found() {
-    for (mistake, promise) in [
-        (Mistake::LearnerRequestCounts, ANSWER_IS_FRESH),
-        (Mistake::OwnRequestCounts, ANSWER_IS_FRESH),
-        (Mistake::RequestConfirmsOthers, OTHER_READ_IS_FRESH),
-    ] {
-        let search = Search { scene: Scene::Fixed, budget: ASKING, mistake: Some(mistake) };
-        println!("  {:?}", search.run().assert_any_discovery(promise).into_actions());
-    }
 }

@@ -4,16 +4,12 @@ use std::time::Duration;
 use super::*;
 use crate::config::Config;
 use crate::config::suite::TESTS;
+use crate::drivers::virtual_time::driver::MAX_STEPS;
 use crate::record::journal::Fate;
-use crate::verdict::samples::Sample;
-use leasekv::consensus::mistakes::Mistake;
-use leasekv::disk::Settings;
-use leasekv::disk::mistakes::Mistake as DiskMistake;
-use leasekv::kv::mistakes::Mistake as ServiceMistake;
-use leasekv::replica::Options;
+use leasekv::replica::{Input, Options};
 
 /// Loads the config of one of the university course's tests.
-fn course(name: &str) -> Arc<Config> {
+pub(super) fn course(name: &str) -> Arc<Config> {
     let file =
         std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs").join(format!("{name}.json"));
     Arc::new(Config::load(&file).expect("one of the seventeen"))
@@ -40,142 +36,8 @@ fn a_seed_replays_a_run_byte_for_byte() {
     assert_ne!(first.transcript, run_traced("advanced-4", 8).transcript);
 }
 
-/// A test case that injects a bug, and tries seeds until a run exposes it.
-struct Search {
-    name: &'static str,
-    make: fn(&mut RunSpec),
-    config: &'static str,
-    /// The replica options that help to expose this bug. They are added to [`PINNED`].
-    options: &'static str,
-}
-
-/// The number of seeds to try before giving up on finding an injected bug. Each bug shows in at least one run in five,
-/// so this is plenty.
-const MAX_SEEDS: u64 = 100;
-
-/// The replica options for all runs with an injected bug. They are set explicitly, so that changing a default cannot
-/// make these tests miss a bug.
-const PINNED: &str = "lease=300ms,heartbeat_interval=1500ms,message_price=1ms,answerer_doubt=100ms,burst_routes=1";
-
-/// A replica option that limits each append to one entry. Followers then catch up slowly, so a fault is more likely to
-/// strike halfway through.
-const ONE_AT_A_TIME: &str = "max_append_entries=1";
-
-/// A replica option that lets the old leader's lease outlast the election of a new leader.
-const LONG_LEASE: &str = "lease=3s";
-
-/// Options with which replicas often become candidates at the same time.
-const HASTY: &str = "campaign_retry_min=1ms,objection_time=0ms";
-
-macro_rules! search {
-    (@ $mistake:ident, $make:expr, $config:literal, $options:expr) => {
-        Search {
-            name: stringify!($mistake),
-            make: $make,
-            config: $config,
-            options: $options,
-        }
-    };
-    (consensus $mistake:ident, $($rest:tt)+) => {
-        search!(@ $mistake, |order| order.options.consensus.mistake = Some(Mistake::$mistake), $($rest)+)
-    };
-    (service $mistake:ident, $($rest:tt)+) => {
-        search!(@ $mistake, |order| order.options.kv.mistake = Some(ServiceMistake::$mistake), $($rest)+)
-    };
-    (disk $mistake:ident, $($rest:tt)+) => {
-        search!(@ $mistake, |order| order.directories = Some(directories(DiskMistake::$mistake)), $($rest)+)
-    };
-}
-
 /// Options with which a snapshot replaces log entries as soon as possible.
-const SNAPSHOTS: &str = "log_floor=0,log_percent=0";
-
-/// Returns storage settings that inject the bug `mistake` and make log segments short.
-fn directories(mistake: DiskMistake) -> Settings {
-    // Most storage bugs show up only if the log is split into many segment files, so keep the files short. The
-    // exception is a bug that needs corruption in the middle of a file.
-    let segment_bytes = match mistake {
-        DiskMistake::DamageTakenForEnd => 4_000,
-        _ => 400,
-    };
-    Settings { mistake: Some(mistake), ..Settings::with_segment_bytes(segment_bytes) }
-}
-
-const SEARCHES: [Search; 29] = [
-    search!(consensus CommitOlderTerms, "advanced-4", ONE_AT_A_TIME),
-    search!(consensus VoteTwice, "extra/contention", HASTY),
-    search!(consensus NoUpToDateCheck, "crash-4", ""),
-    search!(consensus TruncateMatching, "extra/reorder-duplicate", ONE_AT_A_TIME),
-    search!(consensus NoDeferral, "extra/chaos", ""),
-    search!(consensus NoDriftMargin, "extra/drift", ""),
-    search!(consensus ClockReadTooEarly, "extra/pause", ""),
-    search!(consensus LeaseFromAnswer, "extra/chaos", ""),
-    search!(consensus RouteIsNoQuorum, "extra/chaos", ""),
-    search!(consensus NoPreVoteRefusal, "partition-4", ""),
-    search!(consensus HeldSinceLost, "extra/crash-restart", SNAPSHOTS),
-    search!(consensus InstallOverNewer, "extra/reorder-duplicate", SNAPSHOTS),
-    search!(service SnapshotOfUnsettled, "extra/chaos", SNAPSHOTS),
-    search!(service AnswerBeforeQuorum, "simple-1", ""),
-    search!(service RedirectInLimbo, "extra/one-way", ""),
-    search!(service GetOverlooksLimbo, "extra/contention", ""),
-    search!(service FollowerAnswersGets, "advanced-4", ""),
-    search!(consensus VoteBeforeSync, "extra/crash-restart", ""),
-    search!(consensus ReceiptBeforeSync, "extra/crash-restart", ""),
-    search!(consensus LeaderCountsUnsynced, "extra/crash-restart", ""),
-    search!(consensus LeaseSurvivesRestart, "extra/crash-restart", ""),
-    search!(consensus RestoredTooOld, "extra/crash-restart", LONG_LEASE),
-    search!(service AnswerAgain, "extra/power-loss", ""),
-    search!(disk SyncRetried, "extra/disk-faults", ""),
-    search!(disk SnapshotRenamedBeforeSync, "extra/disk-faults", SNAPSHOTS),
-    search!(disk TornTakenForWhole, "extra/disk-faults", ""),
-    search!(disk DamageTakenForEnd, "extra/disk-faults", ""),
-    search!(disk StartNotSynced, "extra/disk-faults", ""),
-    search!(disk LogCutBeforeSnapshot, "extra/disk-faults", SNAPSHOTS),
-];
-
-impl Search {
-    /// Runs the simulation with `seed`, and describes its first violation, if any. `inject` turns the injected bug on.
-    fn violation(&self, seed: u64, inject: bool) -> Option<String> {
-        let options = Options::from_text(&format!("{PINNED},{}", self.options));
-        let mut order = RunSpec { options: options.expect("well-formed"), ..RunSpec::new(course(self.config), seed) };
-        if inject {
-            (self.make)(&mut order);
-        }
-        let run = run_catching_panics(&order);
-        Sample::of(&run.report, run.violation.as_ref()).violation
-    }
-}
-
-#[test]
-fn a_mistake_of_each_layer_is_found() {
-    let quick = ["NoUpToDateCheck", "AnswerBeforeQuorum", "TornTakenForWhole"];
-    let searches: Vec<&Search> = SEARCHES.iter().filter(|search| quick.contains(&search.name)).collect();
-    assert_eq!(searches.len(), quick.len());
-    assert_mistakes_found(searches);
-}
-
-#[test]
-#[ignore = "slow"]
-fn every_built_in_mistake_is_found_and_the_honest_build_survives_the_same_runs() {
-    assert_mistakes_found(&SEARCHES);
-}
-
-fn assert_mistakes_found<'a>(searches: impl IntoIterator<Item = &'a Search>) {
-    let mut missed = Vec::new();
-    for search in searches {
-        let (name, config) = (search.name, search.config);
-        let mut seeds = 0..MAX_SEEDS;
-        let found = seeds.find_map(|seed| Some((seed, search.violation(seed, true)?)));
-        match found {
-            Some((seed, what)) => println!("{name}: {config} seed {seed}: {what}"),
-            None => missed.push(name),
-        }
-        for seed in 0..seeds.start {
-            assert_eq!(search.violation(seed, false), None, "{name}, seed {seed}");
-        }
-    }
-    assert!(missed.is_empty(), "not found: {missed:?}");
-}
+pub(super) const SNAPSHOTS: &str = "log_floor=0,log_percent=0";
 
 /// No invariant may break when the log's size limit is so low that replicas constantly take and install snapshots.
 #[test]
@@ -254,19 +116,15 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
 /// If a replica panics, the run must still return the messages and state changes recorded up to that point.
 #[test]
 fn a_core_that_stops_leaves_its_recording() {
-    let config = course("advanced-4");
-    let stopped = (0..20).find_map(|seed| {
-        let order = RunSpec { keep_recording: true, ..RunSpec::new(Arc::clone(&config), seed) };
-        let mut order = order;
-        order.options.consensus.limits.max_append_entries = 1;
-        // A deliberate bug, which trips an assertion in the replica with some seeds.
-        order.options.consensus.mistake = Some(Mistake::CommitOlderTerms);
-        let run = run_catching_panics(&order);
-        let is_stop = run.violation.as_ref()?.promise == "a core stopped";
-        is_stop.then_some(run)
+    let driver = Driver::new(&RunSpec { keep_recording: true, ..RunSpec::new(course("advanced-4"), 1) });
+    let run = play_catching_panics(driver, |driver| {
+        driver.steps = MAX_STEPS - 1_000;
+        driver.play();
+        // The replica asserts that it has made a write with this number.
+        driver.step_node(0, [Input::Durable(u64::MAX)]);
     });
-    let run = stopped.expect("the core asserts what a lease rests on");
     let violation = run.violation.expect("a violation");
+    assert_eq!(violation.promise, "a core stopped");
     assert!(violation.time > Duration::ZERO && !violation.description.is_empty());
     assert!(!run.report.complete);
     let recording = run.recording.expect("a recording");
@@ -276,7 +134,7 @@ fn a_core_that_stops_leaves_its_recording() {
 #[test]
 fn a_run_is_aborted_at_the_limit_of_steps() {
     let mut driver = Driver::new(&RunSpec::new(course("simple-1"), 1));
-    driver.steps = crate::drivers::virtual_time::driver::MAX_STEPS - 10;
+    driver.steps = MAX_STEPS - 10;
     driver.play();
     let run = finish(driver, None);
     assert_eq!(run.violation, None);
