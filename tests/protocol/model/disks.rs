@@ -33,7 +33,7 @@ fn founding() -> BoundedModel {
         must_happen: vec![Event::Elected],
         may_crash: Vec::new(),
         active: vec![Id(0)],
-        max_timeouts: 5,
+        max_timeouts: 2,
         ..voting()
     }
 }
