@@ -25,16 +25,16 @@ fn voting() -> BoundedModel {
     }
 }
 
-/// A model check of a new cluster's first election and first entry. All disks are slow, so any vote or receipt could
-/// leave before its sync.
+/// A model check of a new cluster's first election and first entry. The other scenes begin with a leader, so a vote or
+/// a receipt that leaves before its sync would break their setup instead of showing in their search.
 fn founding() -> BoundedModel {
     BoundedModel {
-        scenes: vec![beginning(&with_disks(coarse())).with_slow_disks(&[0, 1, 2])],
         must_happen: vec![Event::Elected],
-        may_crash: Vec::new(),
+        max_term: 3,
+        max_entries: 3,
+        max_timeouts: 5,
         active: vec![Id(0)],
-        max_timeouts: 2,
-        ..voting()
+        ..BoundedModel::from(vec![beginning(&with_disks(coarse())).with_slow_disks(&[1])])
     }
 }
 
