@@ -93,6 +93,14 @@ fn client_list_counts_the_requests_and_bytes_of_each_client() {
     assert!(line.ends_with(&format!(" tot-net-in={sent} tot-net-out={received} tot-cmds=4")), "{line}");
 }
 
+/// go-redis 9.0.4 to 9.11 fails on a field that it does not know.
+#[test]
+fn client_info_ends_with_the_last_field_of_redis_7_4() {
+    let cluster = Cluster::start(1, &[]);
+    let info = cluster.client(0).submit(&["CLIENT", "INFO"]).text();
+    assert!(info.ends_with(" lib-name= lib-ver=\n"), "{info}");
+}
+
 #[test]
 fn sighup_does_not_end_a_server() {
     let cluster = Cluster::start(1, &[]);

@@ -132,9 +132,9 @@ pub(super) fn get_name(caller: &mut Caller<'_>) {
     caller.reply(|reply| reply.bulk_or_null(Some(name.as_bytes()).filter(|name| !name.is_empty())));
 }
 
-/// Replies to `CLIENT INFO`.
+/// Replies to `CLIENT INFO`. It has only the fields of Redis 7.4, because go-redis 9.0.4 to 9.11 fails on any other.
 pub(super) fn describe_client(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) {
-    let own = caller_line(caller, args, now);
+    let own = caller_line(caller, args, now) + "\n";
     caller.reply(|reply| reply.verbatim(&own));
 }
 
@@ -143,7 +143,7 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
     let is_wanted = filter(&args[2..])?;
     let mut lines = Vec::new();
     if is_wanted(caller.connection_id, caller.client) {
-        lines.push((caller.connection_id, caller_line(caller, args, now)));
+        lines.push((caller.connection_id, caller_line(caller, args, now) + &totals(caller.client)));
     }
     for other in shared.connections.iter() {
         if let Some(client) = other.client()
@@ -151,13 +151,14 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
             && standalone::may_see(caller.client, client, shared)
         {
             let line = line(other.id, other.from, other.since, other.measured_usage, 0, client, now);
-            lines.push((other.id, line));
+            lines.push((other.id, line + &totals(client)));
         }
     }
     // A connection that is receiving a dump has moved to its own thread, and is no longer in `shared.connections`.
     for dump in super::export::receivers().iter() {
         if is_wanted(dump.id, &dump.client) && standalone::may_see(caller.client, &dump.client, shared) {
-            lines.push((dump.id, line(dump.id, dump.from, dump.since, BufferUsage::default(), 0, &dump.client, now)));
+            let line = line(dump.id, dump.from, dump.since, BufferUsage::default(), 0, &dump.client, now);
+            lines.push((dump.id, line + &totals(&dump.client)));
         }
     }
     lines.sort_unstable();
@@ -223,7 +224,13 @@ fn flags(client: &Client) -> String {
     if letters.is_empty() { "N".to_owned() } else { letters }
 }
 
-/// Formats a client's line for `CLIENT LIST`. Fields for Redis buffers that this server does not have are 0. `fd` is
+/// The fields with which `CLIENT LIST` ends a client's [line](line()).
+fn totals(client: &Client) -> String {
+    let Totals { commands, input_bytes, output_bytes } = client.totals;
+    format!(" tot-net-in={input_bytes} tot-net-out={output_bytes} tot-cmds={commands}\n")
+}
+
+/// Formats a client's line, without its end. Fields for Redis buffers that this server does not have are 0. `fd` is
 /// not a file descriptor, but the connection's index in the table plus 1.
 fn line(
     id: u64,
@@ -242,14 +249,13 @@ fn line(
     let local = client.local_address.map(|address| address.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
     let (BufferUsage { requests, replies, .. }, user) = (held, client.user_name());
-    let Totals { commands, input_bytes, output_bytes } = client.totals;
     let (queued, queued_bytes) =
         client.transaction.as_ref().map_or((-1, 0), |open| (open.count().cast_signed(), open.bytes()));
     format!(
         "id={id} addr={from} laddr={local} fd={slot} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} \
          ssub={} multi={queued} qbuf={requests} qbuf-free=0 argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 \
          obl=0 oll=0 omem={replies} tot-mem={} events=r cmd={command} user={user} redir={redirect} resp={protocol} \
-         lib-name={library} lib-ver={version} tot-net-in={input_bytes} tot-net-out={output_bytes} tot-cmds={commands}\n",
+         lib-name={library} lib-ver={version}",
         client.database,
         channels.len(),
         patterns.len(),
