@@ -220,6 +220,9 @@ impl Metrics {
         for (name, help, value) in self.gauges(node, connections, links) {
             registry.register(name, help, ConstGauge::new(value));
         }
+        let release = [("version".into(), env!("CARGO_PKG_VERSION").into())];
+        let with_release = registry.sub_registry_with_labels(release.into_iter());
+        with_release.register("build_info", "Always 1, with this member's release as a label", ConstGauge::new(1));
         let [entries, seconds] = [(); 2].map(|()| ByMember::default());
         for lag in follower_lags(node) {
             let label = [("member", lag.member.to_string())];

@@ -1,4 +1,4 @@
-//! The notes on options that differ between the members, and on the format that `--hold-version` keeps.
+//! The notes on releases and options that differ between the members, and on the format that `--hold-version` keeps.
 
 use std::collections::BTreeMap;
 
@@ -21,24 +21,41 @@ pub(super) fn notes(answers: &Answers) -> Vec<String> {
     let members: BTreeMap<&str, &Answer> =
         answers.values().flatten().filter_map(|answer| Some((answer.field("member")?, answer))).collect();
     let mut notes = Vec::from_iter(OPTIONS.iter().filter_map(|(option, field)| difference(option, field, &members)));
+    notes.extend(release_note(&members));
     notes.extend(format_note(&members));
     notes
 }
 
-fn difference(option: &str, field: &str, members: &BTreeMap<&str, &Answer>) -> Option<String> {
+/// The IDs of the members, grouped by their values of `field`.
+fn by_value<'a>(field: &str, members: &BTreeMap<&'a str, &'a Answer>) -> BTreeMap<&'a str, Vec<&'a str>> {
     let mut by_value: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (id, value) in members.iter().filter_map(|(id, answer)| Some((*id, answer.field(field)?))) {
         by_value.entry(value).or_default().push(id);
     }
+    by_value
+}
+
+fn listed(by_value: &BTreeMap<&str, Vec<&str>>) -> String {
+    Vec::from_iter(by_value.iter().map(|(value, ids)| format!("{value} at {}", ids.join(" and ")))).join("; ")
+}
+
+fn release_note(members: &BTreeMap<&str, &Answer>) -> Option<String> {
+    let releases = by_value("leasekv_version", members);
+    (releases.len() > 1).then(|| {
+        format!("the members run different releases, so finish the upgrade or downgrade: {}", listed(&releases))
+    })
+}
+
+fn difference(option: &str, field: &str, members: &BTreeMap<&str, &Answer>) -> Option<String> {
+    let by_value = by_value(field, members);
     // The default depends on the machine's memory, which differs a little even between machines of one type.
     let sizes = || by_value.keys().filter_map(|value| value.parse::<u64>().ok());
     if by_value.len() < 2 || option == MAX_MEMORY && sizes().min() >= sizes().max().map(|most| most - most / 20) {
         return None;
     }
-    let values = Vec::from_iter(by_value.iter().map(|(value, ids)| format!("{value} at {}", ids.join(" and "))));
     Some(format!(
         "{option} differs between the members, so requests may fare differently after a failover: {}",
-        values.join("; ")
+        listed(&by_value)
     ))
 }
 
@@ -91,6 +108,14 @@ mod tests {
             assert!(notes[0].ends_with(": 100 at 2; 1000 at 1 and 3"), "{notes:?}");
             assert_eq!(notes_for([&usual, "", &usual]), [""; 0]);
         }
+    }
+
+    #[test]
+    fn a_half_upgraded_cluster_has_a_note_with_the_releases() {
+        let [old, new] = ["leasekv_version:0.13.0", "leasekv_version:0.14.0"];
+        let notes = notes_for([new, old, old]).concat();
+        assert!(notes.contains("different releases") && notes.ends_with(": 0.13.0 at 2 and 3; 0.14.0 at 1"), "{notes}");
+        assert_eq!(notes_for([new, "", new]), [""; 0]);
     }
 
     #[test]

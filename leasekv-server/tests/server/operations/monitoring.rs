@@ -91,6 +91,14 @@ fn the_leader_shows_how_far_a_follower_is_behind() {
 }
 
 #[test]
+fn a_metric_has_the_release_as_a_label() {
+    let address = free_addresses(1)[0];
+    let _cluster = Cluster::start(1, &["--http", &address.to_string()]);
+    let name = concat!("leasekv_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"}");
+    assert_eq!(metric(address, name), Some(1.0));
+}
+
+#[test]
 fn the_manual_lists_every_metric() {
     // Only a leader with followers exports all metrics.
     let mut cluster = Cluster::start(3, &[]);
