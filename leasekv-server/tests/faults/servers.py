@@ -72,7 +72,7 @@ class Server:
         self.process, self.is_paused = None, False
 
     def read_snapshots(self) -> Periods:
-        """Returns a few seconds around each snapshot that the log says it has installed, in whole seconds."""
+        """Returns a few seconds around each snapshot that the log says it has installed."""
         stamps = re.findall(
             r"^\[?(\S+)Z .*a snapshot through .* has replaced the log",
             self.log.read_text(errors="replace"),

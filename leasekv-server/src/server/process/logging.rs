@@ -136,7 +136,7 @@ pub fn start() -> Log {
         true => {
             builder.format(|to, it| to.write_all(&with_priority(it.level(), format!("{}\n", it.args()).as_bytes())))
         }
-        false => builder.format_target(false),
+        false => builder.format_target(false).format_timestamp_millis(),
     };
     builder
         .parse_filters(if is_usable { &wanted } else { "info" })

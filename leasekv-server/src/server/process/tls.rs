@@ -22,7 +22,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme, StreamOwned, version};
+use rustls::{AlertDescription, CertificateError, DigitallySignedStruct, SignatureScheme, StreamOwned, version};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 
 use super::algorithms::{self, KEY_TYPES, Unsupported};
@@ -688,6 +688,10 @@ pub(crate) fn describe_handshake(error: &rustls::Error) -> String {
             ". A member needs a certificate from --tls-ca; a client should send none"
         }
         rustls::Error::InvalidMessage(_) => ". It may not use TLS; a client's URL must begin with rediss://",
+        // A member sends this after its timeout, as does a client that closes.
+        rustls::Error::AlertReceived(AlertDescription::CloseNotify | AlertDescription::UserCanceled) => {
+            ". The other side has given up, as it does if this server was paused or busy"
+        }
         rustls::Error::AlertReceived(_) => ". It may not trust this server's certificate, or expect another name in it",
         _ => "",
     };

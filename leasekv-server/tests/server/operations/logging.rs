@@ -54,3 +54,12 @@ fn an_unknown_level_gets_a_warning_and_the_usual_log() {
         cluster.await_log(position, &format!("RUST_LOG={level:?}: expected"));
     }
 }
+
+#[test]
+fn the_times_in_the_log_have_milliseconds() {
+    let cluster = Cluster::start(1, &[]);
+    cluster.await_log(0, "listening on");
+    let log = cluster.log(0);
+    let time = log.split(' ').next().expect("a line").replace(|it: char| it.is_ascii_digit(), "0");
+    assert_eq!(time, "[0000-00-00T00:00:00.000Z");
+}

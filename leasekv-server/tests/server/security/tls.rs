@@ -334,3 +334,24 @@ fn tools_without_the_right_tls_ca_fail_at_once_unless_another_address_remains() 
         run(format!("{tool} --at {at},{}", plain.address(0)), 0);
     }
 }
+
+/// Members do this while their peer is paused.
+#[test]
+fn a_handshake_that_the_other_side_gives_up_is_not_blamed_on_the_certificate() {
+    let cluster = Cluster::start_over(Transport::Tls, 1, &[]);
+    let begin = |authority: Authority| {
+        let tls = ClientConnection::new(authority.client_config(), cluster.address(0).ip().into()).expect("a client");
+        StreamOwned::new(tls, TcpStream::connect(cluster.address(0)).expect("it listens"))
+    };
+    let mut impatient = begin(Authority::new());
+    impatient.conn.send_close_notify();
+    while impatient.conn.wants_write() {
+        impatient.conn.write_tls(&mut impatient.sock).expect("it is open");
+    }
+    cluster.await_log(0, "the TLS handshake has failed");
+    assert!(!cluster.log(0).contains("may not trust"));
+
+    let mut distrustful = begin(Authority::new());
+    distrustful.write_all(b"PING\r\n").expect_err("it has another authority");
+    cluster.await_log(0, "may not trust this server's certificate");
+}
