@@ -5,6 +5,7 @@
 //! beside the existing one: a split brain.
 
 use super::node::Node;
+use crate::member::goal::Goal;
 use crate::server::config::settings::Settings;
 
 /// The field of `INFO replication` that contains the [`warning`].
@@ -20,15 +21,20 @@ pub(crate) fn warning(settings: &Settings, node: &Node) -> Option<String> {
     ))
 }
 
-/// Returns the reason why `member add` must not give a learner its vote: this member is the only voter, and its options
+/// Returns the reason why `goal` must not add a second voter: this member is the only voter, and its options
 /// name no other server. Without its directory it would serve alone at once, beside the cluster that it has grown into.
-pub(crate) fn refusal_to_grow(settings: &Settings, node: &Node) -> Option<String> {
-    if !node.member.is_sole_voter() || settings.named_peers().next().is_some() {
+pub(crate) fn refusal_to_grow(goal: &Goal, settings: &Settings, node: &Node) -> Option<String> {
+    let adds_voter = match *goal {
+        Goal::Replace { old, .. } if old == node.member.id() => false,
+        Goal::Add(new) | Goal::Replace { new, .. } => node.member.members().peers().contains(&new),
+        Goal::Join { .. } | Goal::Remove(_) => false,
+    };
+    if !adds_voter || !node.member.is_sole_voter() || settings.named_peers().next().is_some() {
         return None;
     }
     Some(format!(
         "the options of member {} name no other member, so it would serve as a second, empty cluster if it lost its \
-         directory. Restart it with {} in its config, and repeat this command",
+         directory. Restart it with {} in its config; only then can another member get a vote",
         node.member.id(),
         safe_options(settings, node)?
     ))

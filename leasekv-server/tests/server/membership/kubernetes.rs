@@ -179,6 +179,18 @@ fn three_pods_grow_to_five_of_which_two_may_be_lost_at_once() {
     assert_eq!(pods.assert_works()[3..], [6, 7]);
 }
 
+/// A StatefulSet gives the first pod the longer list only once the new pods are ready.
+#[test]
+fn one_pod_grows_to_three() {
+    let mut pods = Pods::with_data(Plain, 1);
+    pods.replicas = 3;
+    (1..3).for_each(|pod| pods.start(pod));
+    assert_eq!(pods.assert_works(), [1, 2, 3]);
+    pods.stop(0, Signal::TERM);
+    pods.start(0);
+    assert_eq!(pods.assert_works(), [1, 2, 3]);
+}
+
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_pod_that_is_killed_after_any_step_goes_on_with_or_without_its_directory() {

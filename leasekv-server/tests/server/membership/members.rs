@@ -157,6 +157,25 @@ fn a_single_server_gets_a_second_voter_only_once_its_options_name_one() {
 }
 
 #[test]
+fn a_single_server_without_a_list_gets_no_second_voter_by_the_list_of_another() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let new = cluster.add(free_addresses(1)[0]);
+    let members = format!("{},{}", cluster.address(0), cluster.address(new));
+    cluster.restart_with(new, &["--members", &members]);
+    cluster.await_log(new, "the options of member 0001 name no other member");
+    assert!(cluster.run_member("list").contains("learner"));
+    cluster.list_learners(&[]);
+    cluster.assert_works();
+}
+
+#[test]
+fn a_single_server_without_a_list_gets_no_second_voter_in_place_of_a_learner() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    (0..2).for_each(|_| _ = cluster.join());
+    cluster.assert_member_fails("replace 2 3", 1, "Restart it with `members = ");
+}
+
+#[test]
 fn a_single_server_that_lists_only_itself_in_peers_gets_no_second_voter() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.terminate(0);

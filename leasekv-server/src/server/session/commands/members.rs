@@ -204,19 +204,17 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
                 None => Goal::Add(learner),
             }
         }
-        ["ADD", learner] => {
-            let (learner, node) = (learner_id(learner, None)?, &shared.node);
-            match bootstrap_risk::refusal_to_grow(&shared.settings, node) {
-                Some(reason) if node.member.members().peers().contains(&learner) => {
-                    return Err(GoalError::Refused(reason));
-                }
-                _ => Goal::Add(learner),
-            }
-        }
+        ["ADD", learner] => Goal::Add(learner_id(learner, None)?),
         ["REMOVE", old] => Goal::Remove(id(old)?),
         ["REPLACE", old, learner] => Goal::Replace { old: id(old)?, new: learner_id(learner, read_id(old))? },
         _ => return Err(invalid()),
     };
+    // A learner's own claim passes if this server has any `--members`: a StatefulSet that grows from one pod starts the
+    // new pods first, and gives the first pod the longer list only once they are ready.
+    let is_exempt = matches!(words, ["CLAIM", ..]) && !shared.settings.members.is_empty();
+    if !is_exempt && let Some(reason) = bootstrap_risk::refusal_to_grow(&goal, &shared.settings, &shared.node) {
+        return Err(GoalError::Refused(reason));
+    }
     let node = &mut shared.node;
     let id = node.member.pursue(&goal, &node.peers)?;
     Ok(match goal {
