@@ -1,6 +1,7 @@
 //! Tests of starts in a mount namespace, which has its own `/etc/fstab` and volumes.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use libtest_mimic::Trial;
@@ -19,8 +20,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         Need::probe("/etc/fstab in `unshare -rm`", &mut bind),
         [
             no_store_is_created_on_a_volume_that_is_not_mounted,
-            a_store_is_created_on_a_mounted_volume_and_one_below_its_mount_point_stays_in_use,
-            a_file_that_cannot_be_closed_to_other_users_gets_a_warning,
+            a_store_is_created_on_a_mounted_volume_and_a_copy_under_its_mount_point_is_refused,
+            a_file_that_cannot_be_closed_to_other_users_has_its_directory_closed,
         ]
     ))
 }
@@ -54,23 +55,37 @@ fn no_store_is_created_on_a_volume_that_is_not_mounted() {
     }
 }
 
-fn a_store_is_created_on_a_mounted_volume_and_one_below_its_mount_point_stays_in_use() {
-    let mut cluster = Cluster::with_data(1, &[]);
-    for (mounts, keys) in [("mount -t tmpfs none \"$0\"", 0), ("true", 1)] {
-        cluster.kill(0);
-        cluster.set_shell_prelude(&prelude(&cluster.data_dir(0), mounts));
-        cluster.restart(0);
-        assert_eq!(cluster.submit_with_retries(&["DBSIZE"]), Value::Integer(keys));
-    }
-    cluster.await_log(0, "Mounting it would hide this server's data");
-}
-
-fn a_file_that_cannot_be_closed_to_other_users_gets_a_warning() {
+fn a_store_is_created_on_a_mounted_volume_and_a_copy_under_its_mount_point_is_refused() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.kill(0);
-    let mounts = "mkdir \"$0/history-1\" && mount -t tmpfs -o ro,mode=755 none \"$0/history-1\"";
-    cluster.set_shell_prelude(&prelude(&cluster.data_dir(0), mounts));
+    cluster.set_shell_prelude(&prelude(&cluster.data_dir(0), "mount -t tmpfs none \"$0\""));
     cluster.restart(0);
-    cluster.await_log(0, "history-1: Read-only file system");
+    assert_eq!(cluster.submit_with_retries(&["DBSIZE"]), Value::Integer(0));
+    cluster.kill(0);
+
+    let own = cluster.address(0);
+    for options in [&format!("--listen {own}"), "--dump", "--list-writes", "member recover"] {
+        let mut command = child::command("sh");
+        command.args(["-c", &(prelude(&cluster.data_dir(0), "true") + "exec timeout 30 \"$@\""), "sh"]);
+        command
+            .arg(env!("CARGO_BIN_EXE_leasekv-server"))
+            .args(options.split(' '))
+            .arg("--data")
+            .arg(cluster.data_dir(0));
+        let said = run_with_status(&mut command, 2);
+        assert!(said.contains("is a mount point in /etc/fstab, and is not mounted. Mount it"), "{said}");
+    }
+}
+
+fn a_file_that_cannot_be_closed_to_other_users_has_its_directory_closed() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.kill(0);
+    let data = cluster.data_dir(0);
+    fs::set_permissions(&data, Permissions::from_mode(0o755)).expect("it is ours");
+    let mounts =
+        "mount --bind \"$0\" \"$0\" && mkdir \"$0/history-1\" && mount -t tmpfs -o ro,mode=755 none \"$0/history-1\"";
+    cluster.set_shell_prelude(&prelude(&data, mounts));
+    cluster.restart(0);
     assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));
+    assert_eq!(fs::metadata(data).expect("it exists").permissions().mode() & 0o777, 0o750);
 }

@@ -52,7 +52,11 @@ fn parse_user(line: &str, mut warn: impl FnMut(String)) -> Result<User, String> 
         {
             name
         }
-        _ => return Err("expected `user NAME RULE...`".to_owned()),
+        _ => {
+            return Err(
+                "expected `user NAME RULE...`. A comment must begin with #, and roles are not supported".to_owned()
+            );
+        }
     };
     let mut draft = Draft::default();
     for (rule, position) in words.zip(3..) {
@@ -75,6 +79,16 @@ fn parse_user(line: &str, mut warn: impl FnMut(String)) -> Result<User, String> 
         }
     }
     Ok(User { rights: Arc::new(Rights { user: name.to_owned(), ..rights }), is_enabled, passwords })
+}
+
+/// Whether a password is a variable that a shell or a template engine was meant to replace, such as `${PASSWORD}`, or
+/// what such tools print for a missing value.
+pub(crate) fn is_placeholder(password: &str) -> bool {
+    let text = password.trim_matches(['"', '\'']);
+    let brackets = [("${", "}"), ("$(", ")"), ("{", "}"), ("<", ">"), ("[", "]")];
+    brackets.iter().any(|(open, close)| text.starts_with(open) && text.ends_with(close))
+        || ["null", "None", "nil", "undefined"].contains(&text)
+        || text.strip_prefix('$').is_some_and(|name| name.bytes().all(|it| it.is_ascii_uppercase() || it == b'_'))
 }
 
 fn is_invisible(character: char) -> bool {
@@ -113,6 +127,12 @@ impl Draft {
         }
         match rule.split_at_checked(1).unwrap_or_default() {
             (">", "") => return Err("expected a password right after >".to_owned()),
+            (">", password) if is_placeholder(password) => {
+                return Err("this looks like a variable that was not expanded; put in the password itself".to_owned());
+            }
+            ("~" | "%" | "&", pattern) if pattern.contains(",-") || pattern.contains(";-") => {
+                return Err("only spaces separate rules, so this denies nothing. In a pattern, write [-]".to_owned());
+            }
             (">", password) => self.passwords.push(hash(password.as_bytes())),
             ("#", digits) => self.passwords.push(parse_hash(digits)?),
             ("<", password) => self.remove_password(&hash(password.as_bytes()))?,
@@ -186,6 +206,9 @@ impl Draft {
         let rules = &mut self.rights.commands;
         let parent = name.rsplit_once('|').and_then(|(command, _)| find(command.as_bytes()));
         if name == "@all" {
+            if is_granted && rules.iter().any(|(is_granted, _)| !is_granted) {
+                return Err("+@all undoes the denials before it; put it first".to_owned());
+            }
             *rules = Vec::from_iter(is_granted.then_some((true, Commands::All)));
         } else if let Some(position) = CATEGORIES.iter().position(|it| name.strip_prefix('@') == Some(it)) {
             rules.push((is_granted, Commands::Category(position)));

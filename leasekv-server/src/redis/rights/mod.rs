@@ -27,7 +27,7 @@ use super::table::{Spec, look_up};
 
 pub(crate) use super::specs::{Access, CATEGORIES};
 pub(crate) use denial::Denial;
-pub(crate) use file::MAX_LINE_BYTES;
+pub(crate) use file::{MAX_LINE_BYTES, is_placeholder};
 pub(crate) use users::{DEFAULT_USER, User, Users};
 
 /// The tokens of named users begin with this in the log: see [`User::own_token`].

@@ -33,6 +33,12 @@ fn a_rule_that_is_not_understood_is_refused_with_its_place() {
         ("%~a", "%R~PATTERN"),
         ("on # the shop", "a line of its own"),
         ("> secret", "right after >"),
+        (">${APP_PASSWORD}", "not expanded"),
+        (">\"$APP_PASSWORD\"", "not expanded"),
+        (">{{password}}", "not expanded"),
+        ("+@all ~a,-flushall", "denies nothing"),
+        ("-@dangerous +@all", "put it first"),
+        ("-flushall allcommands", "put it first"),
         ("<secret", "does not have"),
         ("+@all ~a\u{a0}-flushall", "non-breaking"),
         ("+@all ~a\u{200b}-flushall", "invisible"),
@@ -60,7 +66,7 @@ fn likely_slips_get_a_message_without_the_password() {
         ("user app:s3cret on", "needs >PASSWORD"),
         ("user app >s3cret", "needs the rule on"),
         ("user app on >'s3cret'", "quotes"),
-        ("user app on >s3cret +@all ~a,-flushall", "commas"),
+        ("user app on >s3cret +@all ~a,~b", "commas"),
     ] {
         let said =
             Users::parse(&format!("user default off\n{line}")).map_or_else(|it| it, |(_, warnings)| warnings.concat());

@@ -27,9 +27,8 @@ pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<
     settings.max_buffer_bytes = buffers.unwrap_or(settings.max_buffer_bytes);
     settings.has_default_buffers = buffers.is_none();
 
-    let mut size = |name| given.take(name, "a number of bytes, such as 512mb or 2gb", read_bytes);
-    settings.max_memory = size("max-memory")?.filter(|bytes| *bytes > 0);
-    settings.max_outcome_bytes = size("max-outcome")?.unwrap_or(settings.max_outcome_bytes);
-    settings.disk_reserve = size("disk-reserve")?.map(|bytes| bytes as u64);
+    settings.max_memory = given.take_size("max-memory")?.filter(|bytes| *bytes > 0);
+    settings.max_outcome_bytes = given.take_size("max-outcome")?.unwrap_or(settings.max_outcome_bytes);
+    settings.disk_reserve = given.take_size("disk-reserve")?.map(|bytes| bytes as u64);
     Ok(())
 }

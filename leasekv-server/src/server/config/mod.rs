@@ -11,6 +11,7 @@
 //! | `addresses` | reads the listening addresses and the addresses of the other members |
 //! | `security` | reads the passwords and the files for TLS |
 //! | `limits` | reads the limits |
+//! | `mounts` | refuses a data directory whose volume is not mounted |
 //! | `reading` | builds the settings, using `addresses`, `security` and `limits` |
 //! | [`safeguards`] | the settings for point-in-time recovery, `--refuse-flush`, quorum reads and reloads |
 //! | [`users`] | reads the file with named users |
@@ -19,6 +20,7 @@ mod addresses;
 pub mod fatal;
 pub(crate) mod files;
 mod limits;
+mod mounts;
 pub mod options;
 pub(crate) mod password;
 mod reading;

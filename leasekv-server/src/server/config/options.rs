@@ -4,10 +4,11 @@
 //! line takes precedence. Interpreting the values is left to the caller.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use super::values::{read_bytes, read_duration};
+use super::values::{lacks_unit, read_bytes};
 pub(crate) use crate::redaction::{check_path, shown};
 use leasekv::text;
 
@@ -48,7 +49,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("data", "DIR", "The directory for all data; a server requires it"),
     option("password-file", "FILE", "The file with the password for clients and members, read again on SIGHUP; or set the variable LEASEKV_PASSWORD"),
     option("second-password-file", "FILE", "The file with a second accepted password, for password rotation. It may be empty, and is read again on SIGHUP; or set the variable LEASEKV_SECOND_PASSWORD"),
-    option("standalone-password-file", "FILE", "The file with one or two passwords for --listen-standalone, one per line, read again on SIGHUP; or set the variable LEASEKV_STANDALONE_PASSWORD. A single server without another password asks for these at --listen too [default: the password of --listen]"),
+    option("standalone-password-file", "FILE", "The file with the password for --listen-standalone, read again on SIGHUP; or set the variable LEASEKV_STANDALONE_PASSWORD. A single server without another password asks for it at --listen too [default: the password of --listen]"),
     option("users-file", "FILE", "The file with named users and their permissions, in the syntax of Redis' ACL file, read again on SIGHUP; set this on all members"),
     option("reload-on-change", "", "Reload the files with passwords, users and certificates when they change, as SIGHUP does"),
     option("insecure", "", "Allow a port without a password, even if other machines can reach it or only the standalone port has one"),
@@ -70,6 +71,21 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("reads", "quorum|lease", "How a leader makes sure that a read is current. With quorum, it asks a majority. With lease, it saves that round trip, and trusts the clocks [default: quorum]"),
     option("hold-version", "", "Postpone the format upgrade, so that all members can be downgraded to the previous release; one member with this option is enough"),
     option("end-with-parent", "", "Stop when the parent process exits (Linux)"),
+];
+
+const COMMENTS: &str = "a comment must begin with #";
+
+/// The settings of Redis whose counterpart here has an unlike name.
+const REDIS_NAMES: [(&str, &str); 9] = [
+    ("dir", "data"),
+    ("bind", "listen"),
+    ("port", "listen"),
+    ("aclfile", "users-file"),
+    ("replicaof", "members"),
+    ("slaveof", "members"),
+    ("tls-cert-file", "tls-cert"),
+    ("tls-key-file", "tls-key"),
+    ("tls-ca-cert-file", "tls-ca"),
 ];
 
 /// The headings in `--help`, with their options.
@@ -165,26 +181,26 @@ impl GivenOptions {
                     || !name.contains(char::is_whitespace) && !value.trim_matches('=').is_empty()
             };
             let pair = pair.map(|(name, value)| (name.trim(), value));
-            let (name, value) = pair.filter(is_setting).ok_or_else(|| {
-                let word =
-                    line.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it)).next().unwrap_or_default();
-                match SERVER_OPTIONS.iter().any(|spec| spec.name == word) {
-                    true => format!("{origin}: expected OPTION = VALUE, but found no = after {word}"),
-                    false => format!("{origin}: expected OPTION = VALUE{}", redis_advice(word)),
-                }
-            })?;
+            let (name, value) = pair
+                .filter(is_setting)
+                .ok_or_else(|| format!("{origin}: expected OPTION = VALUE{}", syntax_advice(line)))?;
             let spec = SERVER_OPTIONS.iter().find(|spec| spec.name == name);
             let spec = spec.ok_or_else(|| {
                 format!(
                     "{origin}: unknown option {}{}",
                     shown(name),
-                    suggestion(name).unwrap_or_else(|| redis_advice(name).to_owned())
+                    start_advice(name).unwrap_or_else(|| name_advice(name))
                 )
             })?;
             let origin = format!("{origin}: {name}");
+            let is_quoted = value.trim().starts_with(['"', '\'']);
             let value = without_comment(value.trim()).ok_or_else(|| {
                 format!("{origin} {}: a quoted value must end with its closing quote", shown(value.trim()))
             })?;
+            // A path that exists is meant as it is, or at least in use: a store must not be left for an empty one.
+            if !is_quoted && (value.contains(';') || value.contains(" //")) && !Path::new(value).exists() {
+                return Err(format!("{origin}: {COMMENTS}. If the ; or // belongs to the value, put that in quotes"));
+            }
             if matches!(spec.value, "FILE" | "DIR") {
                 check_path(value).map_err(|problem| format!("{origin}: {problem}"))?;
             }
@@ -213,25 +229,21 @@ impl GivenOptions {
         self.0.get(name).map(|(value, _)| value.as_str())
     }
 
-    /// Returns a warning for each value that is valid but probably a mistake. For example, `--max-memory 512` means 512
-    /// bytes, not megabytes.
+    /// Returns a warning for each value that is valid but probably a mistake.
     pub fn warnings(&self) -> Vec<String> {
-        let warning = |(name, (value, origin)): (&&str, &(String, String))| {
-            let reading = match (*name, value.parse::<u64>()) {
-                ("keep-history", _) if value.trim_end().ends_with('M') => {
-                    format!("{} seconds: M means minutes. For a month, write 30d", read_duration(value)?.as_secs())
-                }
-                ("max-outcome", _) if read_bytes(value)? == 0 => {
-                    "0 bytes, and not as unlimited: no script or transaction can write".to_owned()
-                }
-                ("max-memory" | "max-outcome" | "max-history" | "disk-reserve", Ok(bytes @ 1..100_000)) => {
-                    format!("{bytes} bytes. For megabytes, write {bytes}mb")
-                }
-                _ => return None,
-            };
-            Some(format!("{origin} {} is read as {reading}", shown(value)))
+        let zero = self.0.get("max-outcome").filter(|(value, _)| read_bytes(value) == Some(0));
+        Vec::from_iter(zero.map(|(_, origin)| {
+            format!("{origin} 0 is read as 0 bytes, and not as unlimited: no script or transaction can write")
+        }))
+    }
+
+    /// Like [`take`](Self::take), for a limit in bytes that is usually megabytes or more.
+    pub(super) fn take_size(&mut self, name: &str) -> Result<Option<usize>, String> {
+        let expected = match self.value(name).filter(|text| lacks_unit(text)) {
+            Some(number) => format!("a unit. Write {number}mb or {number}gb, or {number}b if you mean bytes"),
+            None => "a number of bytes, such as 512mb or 2gb".to_owned(),
         };
-        self.0.iter().filter_map(warning).collect()
+        self.take(name, &expected, |text| read_bytes(text).filter(|_| !lacks_unit(text)))
     }
 
     /// Removes an option, and returns its value as parsed by `read`. Returns `None` if the option was not given.
@@ -256,25 +268,50 @@ impl GivenOptions {
     }
 }
 
-/// Returns a "did you mean" hint with the option that is closest to a mistyped one.
+/// Returns the end of the error message for a line that is not of the form `OPTION = VALUE`.
+fn syntax_advice(line: &str) -> String {
+    let word = line.split(|it: char| !it.is_alphanumeric() && !"-_".contains(it)).next().unwrap_or_default();
+    match (start_advice(line), intended_option(word)) {
+        (Some(advice), _) => advice,
+        (None, Some(name)) if name == word => format!(", but found no = after {name}"),
+        (None, Some(name)) => format!("; did you mean {name} = VALUE?"),
+        (None, None) => name_advice(word),
+    }
+}
+
+/// Returns the end of an error message, if a line begins like a comment or a header of another file format.
+fn start_advice(line: &str) -> Option<String> {
+    match line.chars().next()? {
+        ';' | '/' => Some(format!("; {COMMENTS}")),
+        '[' => Some("; this file has no [sections]".to_owned()),
+        _ => None,
+    }
+}
+
+/// Returns the end of the error message for an unknown option.
+fn name_advice(typed: &str) -> String {
+    match typed.to_lowercase().as_str() {
+        "requirepass" | "masterauth" => {
+            "; put the password into a file, and name that with password-file = FILE".to_owned()
+        }
+        _ => intended_option(typed).map_or_default(|name| format!("; did you mean {name}?")),
+    }
+}
+
+/// Returns the option that stands for a setting of Redis, or else the one that is closest to a mistyped name.
 /// Returns `None` if no name is close. A name is close if its edit distance from `typed` is at most a quarter of its
 /// length, or if the user typed at least four characters and the name starts with them.
-fn suggestion(typed: &str) -> Option<String> {
+fn intended_option(typed: &str) -> Option<&'static str> {
     let known = SERVER_OPTIONS.iter().map(|it| it.name);
     let typed = typed.trim_start_matches('-').to_lowercase().replace('_', "-");
+    if let Some((_, name)) = REDIS_NAMES.iter().find(|(of_redis, _)| *of_redis == typed) {
+        return Some(name);
+    }
     let near =
         known.filter(|name| typed.len() <= 2 * name.len()).map(|name| (strsim::osa_distance(&typed, name), name));
     let is_near =
         |(edits, name): &(usize, &str)| *edits <= name.len() / 4 || typed.len() > 3 && name.starts_with(&typed);
-    near.filter(is_near).min().map(|(_, name)| format!("; did you mean {name}?"))
-}
-
-/// Returns the end of an error message, if `name` is one of Redis' settings for passwords.
-fn redis_advice(name: &str) -> &'static str {
-    match name.to_lowercase().as_str() {
-        "requirepass" | "masterauth" => "; put the password into a file, and name that with password-file = FILE",
-        _ => "",
-    }
+    near.filter(is_near).min().map(|(_, name)| name)
 }
 
 /// Strips the quotes and the trailing comment from a config value: `"a b" # note` becomes `a b`. A `#` inside quotes or
@@ -359,8 +396,8 @@ mod tests {
         let cases = [
             ("id = 1\nid 2", "a.conf:2: expected OPTION = VALUE, but found no = after id"),
             ("secret", "a.conf:1: expected OPTION = VALUE"),
-            ("user app on >c2VjcmV0==", "a.conf:1: expected OPTION = VALUE"),
-            ("port = 1", "a.conf:1: unknown option port"),
+            ("user app on >c2VjcmV0==", "a.conf:1: expected OPTION = VALUE; did you mean users-file = VALUE?"),
+            ("port = 1", "a.conf:1: unknown option port; did you mean listen?"),
             ("\x1b[2J = 1", "a.conf:1: unknown option \u{fffd}[2J"),
             ("id = 1\nid = 2", "a.conf:2: id is given twice"),
             ("id = \"1", "a.conf:1: id \"1: a quoted value must end with its closing quote"),

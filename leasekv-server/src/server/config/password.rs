@@ -2,7 +2,11 @@
 //!
 //! The main password protects `--listen`, and members also send it to each other. To rotate it without downtime, a
 //! server can accept a second password as well. The standalone port (`--listen-standalone`), which is for applications,
-//! can have one or two passwords of its own. If a single server has only those, they protect `--listen` too.
+//! can have one password of its own. If a single server has only that, it protects `--listen` too.
+//!
+//! Tools that write files add lines such as `#Managed by Puppet` or `---`, and templates leave `${PASSWORD}` behind. If
+//! such a line became a password, anybody could guess it. So no file has more than one password, and a server refuses
+//! a password that consists of such lines. The command-line tools only send a password, so they take any.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -13,12 +17,13 @@ use subtle::ConstantTimeEq;
 use super::fatal::Fatal;
 use super::files::{FileError, Source};
 use crate::redaction::shown_password_file;
+use crate::redis::rights::is_placeholder;
 use leasekv::text;
 
 /// The environment variable that may contain the password.
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 
-/// The environment variable that may contain the passwords for the standalone port.
+/// The environment variable that may contain the password for the standalone port.
 pub const STANDALONE_PASSWORD_VARIABLE: &str = "LEASEKV_STANDALONE_PASSWORD";
 
 /// The environment variable that may contain the second password.
@@ -28,17 +33,19 @@ const SECOND_VARIABLE: &str = "LEASEKV_SECOND_PASSWORD";
 #[derive(Clone)]
 pub struct Password {
     text: String,
+    /// Names the file or variable that `text` came from, for messages.
+    origin: String,
     /// The user name that a command-line tool sends with this password (`--user`).
     pub(crate) user: Option<String>,
-    /// The file from which `text` was read; `None` if it came from an environment variable, or is one of the
-    /// standalone port's own passwords.
+    /// The file from which `text` was read; `None` if it came from an environment variable, or is the
+    /// standalone port's own password.
     file: Option<PathBuf>,
     /// Another password that is accepted, but never sent.
     second: Option<String>,
     second_file: Option<PathBuf>,
     /// Warnings about probable mistakes in either password, such as trailing white space.
     warnings: Vec<String>,
-    /// Whether `text` and `second` are the passwords of the standalone port, which `file` has one per line.
+    /// Whether `text` is the password of the standalone port, so that `file` may have comments.
     is_shared: bool,
 }
 
@@ -57,15 +64,13 @@ impl Password {
         if text.is_empty() || text.len() > 512 {
             return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
         }
-        let other_warning = || match lines(text).nth(1) {
-            Some(_) => Some(format!("{origin}: line 2 has more text, which counts as part of the password")),
-            None => {
-                is_comment(text).then(|| format!("{origin}: line {line} looks like a comment, but is the password"))
-            }
+        let other_warning = || {
+            lines(text).nth(1).map(|_| format!("{origin}: line 2 has more text, which counts as part of the password"))
         };
         let warnings = white_space_warning(origin, line, text).or_else(other_warning).into_iter().collect();
         Ok(Password {
             text: text.to_owned(),
+            origin: origin.to_owned(),
             user: None,
             file: None,
             second: None,
@@ -75,19 +80,25 @@ impl Password {
         })
     }
 
-    /// Makes a password for `--listen` that accepts the `standalone` passwords, which were read from `file`. Returns
-    /// `None` if there are none.
-    pub(super) fn shared_with(standalone: &[Password], file: Option<&Path>) -> Option<Password> {
-        Some(Password {
-            file: file.map(Path::to_owned),
-            second: standalone.get(1).map(|it| it.text.clone()),
-            warnings: Vec::new(),
-            is_shared: true,
-            ..standalone.first()?.clone()
-        })
+    /// Returns this password if a server may accept it from clients: at least one of its lines must be a secret.
+    pub(super) fn for_server(self) -> Result<Password, Fatal> {
+        if filled_lines(&self.text).any(|(line, _)| !is_guessable(line)) {
+            return Ok(self);
+        }
+        Err(format!(
+            "{}: this looks like a comment or an unfilled template, which anybody could guess. Put in a random password, as \
+             from `openssl rand -hex 24`",
+            self.origin
+        )
+        .into())
     }
 
-    /// Whether this password was made by [`shared_with`](Self::shared_with).
+    /// Makes a password for `--listen` from this one of the standalone port, which was read from `file`.
+    pub(super) fn shared(self, file: Option<&Path>) -> Password {
+        Password { file: file.map(Path::to_owned), warnings: Vec::new(), is_shared: true, ..self }
+    }
+
+    /// Whether this password was made by [`shared`](Self::shared).
     pub(crate) fn is_shared(&self) -> bool {
         self.is_shared
     }
@@ -120,7 +131,7 @@ impl Password {
         let text = text.trim_end_matches(['\r', '\n']);
         let (second, warnings) = match filled_lines(text).all(|(line, _)| is_comment(line)) {
             true => (None, Vec::from_iter(comment_warning(&origin, text))),
-            false => Password::new(&origin, 1, text).map(|it| (Some(it.text), it.warnings))?,
+            false => Password::new(&origin, 1, text)?.for_server().map(|it| (Some(it.text), it.warnings))?,
         };
         match first {
             None if second.is_some() => {
@@ -143,9 +154,10 @@ impl Password {
         }
         if self.is_shared {
             let file = self.file.as_deref();
-            return Ok(Password::shared_with(&standalone_passwords(source, file, None).map_err(String::from)?, file));
+            return Ok(standalone_password(source, file, None).map_err(String::from)?.map(|it| it.shared(file)));
         }
         let first = Password::read(source, self.file.as_deref(), Some(self.text.clone().into()));
+        let first = first.and_then(|it| it.map(Password::for_server).transpose());
         let first = first.map_err(|text| FileError { file: self.file.clone(), text: text.into() })?;
         let second = |_: &str| self.second.clone().map(OsString::from);
         Password::with_second(first, source, self.second_file.as_deref(), second)
@@ -217,37 +229,30 @@ pub(super) fn read_text(source: Source<'_>, option: &str, path: &Path) -> Result
     Ok((origin, text.to_owned()))
 }
 
-/// Reads the passwords for the standalone port: one per line. Blank lines are ignored, and so are comments, unless
-/// there is only one line.
-///
-/// # Errors
-///
-/// If the file cannot be read, or does not have one or two valid passwords.
-pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, String> {
-    Ok(standalone_passwords(Source::Disk, file, variable)?)
-}
-
-pub(crate) fn standalone_passwords(
+/// Reads the password for the standalone port, which has a line of its own. Blank lines and comments are ignored.
+pub(crate) fn standalone_password(
     source: Source<'_>,
     file: Option<&Path>,
     variable: Option<OsString>,
-) -> Result<Vec<Password>, Fatal> {
+) -> Result<Option<Password>, Fatal> {
     let secret = read_secret(source, ("--standalone-password-file", file), (STANDALONE_PASSWORD_VARIABLE, variable))?;
     let Some((origin, text)) = secret else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
-    let (mut lines, mut warning) = (Vec::from_iter(filled_lines(&text)), None);
-    if lines.len() > 1 {
-        lines.retain(|(line, _)| !is_comment(line));
-        warning = comment_warning(&origin, &text);
+    let mut lines = filled_lines(&text).filter(|(line, _)| !is_comment(line));
+    let (line, number) =
+        lines.next().ok_or_else(|| format!("{origin}: expected a password, but found only blank lines or comments"))?;
+    if let Some((_, other)) = lines.next() {
+        return Err(format!(
+            "{origin}: expected one password, but lines {number} and {other} both have text. Remove one, or make it a \
+             comment with # and a space. To accept a second password, put `user default on >SECOND ~* &* +@all` into \
+             --users-file"
+        )
+        .into());
     }
-    if !matches!(lines.len(), 1 | 2) {
-        return Err(format!("{origin}: expected one or two passwords, one per line, but found {}", lines.len()).into());
-    }
-    let passwords = lines.into_iter().map(|(line, number)| Password::new(&origin, number, line));
-    let mut passwords = passwords.collect::<Result<Vec<_>, _>>()?;
-    passwords[0].warnings.extend(warning);
-    Ok(passwords)
+    let mut password = Password::new(&origin, number, line)?.for_server()?;
+    password.warnings.extend(comment_warning(&origin, &text));
+    Ok(Some(password))
 }
 
 /// The lines that are not blank, with their numbers.
@@ -255,10 +260,18 @@ fn filled_lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
     lines(text).zip(1..).filter(|(line, _)| !line.trim().is_empty())
 }
 
-/// Whether the first word of a line is `#`, as in the header that a template engine adds. Anybody could guess such a
-/// line. A generated password may begin with `#` too, but has no space.
+/// Whether the first word of a line is `#`, as in the header that a template engine adds.
 fn is_comment(line: &str) -> bool {
     line.split_whitespace().next() == Some("#")
+}
+
+/// Whether a line looks like a comment or a marker of some file format, such as `#old`, `; note`, `---` or `""`, or like
+/// a placeholder.
+fn is_guessable(line: &str) -> bool {
+    let (line, is_mark) = (line.trim(), |it: char| it.is_ascii_punctuation());
+    // A generated password may begin with a mark too, but has no space.
+    let is_remark = line.starts_with('#') || line.starts_with(is_mark) && line.contains(char::is_whitespace);
+    is_remark || line.chars().all(is_mark) || is_placeholder(line)
 }
 
 /// Returns a warning that names the first comment in `text`, if there is one. It does not quote the line, which may be
@@ -338,24 +351,47 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_beside_another_line_is_no_standalone_password() {
-        for (text, expected, warning) in [
-            ("# managed\nsecret\n", &["secret"][..], "line 1 is no password"),
-            ("a\r\n\r\n#\r\n  #\tnext\r\nb", &["a", "b"], "line 3 is no password"),
-            ("#a\nb #", &["#a", "b #"], ""),
-            ("\n# a\n", &["# a"], "line 2 looks like a comment, but is the password"),
-            ("#\n# managed\n", &[], ""),
+    fn the_standalone_port_has_one_password_beside_any_comments() {
+        for (text, expected) in [
+            ("\n# managed\r\n#\r\n  #\tnext\r\nb #\n\n", Ok("b #")),
+            ("a\r\n \nb", Err("lines 1 and 3 both have text")),
+            ("a\rb", Err("lines 1 and 2 both have text")),
+            ("#a\nb", Err("lines 1 and 2 both have text")),
+            ("\n# a\n", Err("only blank lines or comments")),
+            ("\n", Err("only blank lines or comments")),
+            ("# managed\n#a", Err("looks like a comment")),
         ] {
-            let passwords = standalone_passwords(Source::Disk, None, Some(text.into())).unwrap_or_default();
-            assert_eq!(Vec::from_iter(passwords.iter().map(Password::text)), expected, "{text:?}");
-            let warnings = String::from_iter(passwords.iter().flat_map(Password::warnings));
-            assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty(), "{text:?}: {warnings}");
+            match (standalone_password(Source::Disk, None, Some(text.into())), expected) {
+                (Ok(Some(found)), Ok(expected)) => assert_eq!(found.text(), expected),
+                (Err(found), Err(expected)) => assert!(found.text.contains(expected), "{text:?}: {found}"),
+                (found, _) => panic!("{text:?}: {found:?}"),
+            }
         }
     }
 
     #[test]
-    fn the_standalone_port_has_one_or_two_passwords() {
-        let count = |text: &str| standalone_passwords(Source::Disk, None, Some(text.into())).ok().map(|all| all.len());
-        assert_eq!(["\n", "a\n", "a\r\n \nb", "a\nb\rc"].map(count), [None, Some(1), Some(2), None]);
+    fn a_server_takes_a_password_only_if_one_of_its_lines_is_a_secret() {
+        let is_taken = |text| Password::new("", 1, text).expect(text).for_server().is_ok();
+        for text in [
+            "#a",
+            " #a",
+            "# a\n#\n",
+            "---",
+            "; a",
+            "//a b",
+            "null",
+            "<PASSWORD>",
+            "\"\"",
+            " ",
+            "{{ a }}",
+            "${A}",
+            "$A_B",
+            "---\n# a",
+        ] {
+            assert!(!is_taken(text), "{text:?}");
+        }
+        for text in ["a#", "-a", "/+a=", ";a", "${a", "$ecret", "two words", "🔑", "# managed\nsecret"] {
+            assert!(is_taken(text), "{text:?}");
+        }
     }
 }

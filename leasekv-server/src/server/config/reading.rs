@@ -10,7 +10,7 @@ use super::fatal::Fatal;
 use super::options::{GivenOptions, SERVER_OPTIONS};
 use super::settings::{Purpose, Settings};
 use super::values::{read_flag, read_path};
-use super::{addresses, limits, security};
+use super::{addresses, limits, mounts, security};
 use crate::redis::RequestLimits;
 
 impl Settings {
@@ -50,6 +50,9 @@ impl Settings {
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         settings.data =
             data.ok_or("--data DIR is needed: it names the directory for all data; see --help".to_owned())?;
+        if purpose != Purpose::Client {
+            mounts::check(&settings.data)?;
+        }
         limits::read(&mut given, &mut settings)?;
         settings.ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?.unwrap_or(false);
         settings.holds_version = given.take("hold-version", "yes or no", read_flag)?.unwrap_or(false);
@@ -84,7 +87,7 @@ fn defaults() -> Settings {
         id: None,
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 6379)),
         listen_standalone: None,
-        standalone_passwords: Vec::new(),
+        standalone_password: None,
         standalone_password_file: None,
         peers: BTreeMap::new(),
         join: Vec::new(),
@@ -277,7 +280,7 @@ mod tests {
             limits(Settings::with("", None)),
             ([10_000, 16 << 20, 256 << 20, 512 << 20], None, None, [false; 3])
         );
-        let line = "--max-clients 1 --max-request 2k --max-buffers 3m --max-outcome 4 --max-memory 5 --disk-reserve 0 --hold-version";
+        let line = "--max-clients 1 --max-request 2k --max-buffers 3m --max-outcome 4b --max-memory 5b --disk-reserve 0 --hold-version";
         assert_eq!(
             limits(Settings::with(line, None)),
             ([1, 2_000, 3_000_000, 4], Some(5), Some(0), [true, false, false])

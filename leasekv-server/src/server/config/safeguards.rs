@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::options::GivenOptions;
-use super::values::{read_bytes, read_duration, read_flag};
+use super::values::{may_be_months, read_duration, read_flag};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Safeguards {
@@ -48,9 +48,14 @@ impl Safeguards {
     ///
     /// An error message with the option, its value and the expected values.
     pub fn take(given: &mut GivenOptions) -> Result<Safeguards, String> {
-        let time =
-            given.take("keep-history", "a time with its unit, such as 30s, 90m, 24h or 7d, or 0", read_duration)?;
-        let max_bytes = given.take("max-history", "a number of bytes, such as 512mb or 2gb", read_bytes)?;
+        let expected = match given.value("keep-history").is_some_and(may_be_months) {
+            true => {
+                "a unit other than M, which could mean minutes or months. Write 1m for a minute, and 30d for a month"
+            }
+            false => "a time with its unit, such as 30s, 90m, 24h or 7d, or 0",
+        };
+        let time = given.take("keep-history", expected, |text| read_duration(text).filter(|_| !may_be_months(text)))?;
+        let max_bytes = given.take_size("max-history")?;
         let refuses_flush = given.take("refuse-flush", "yes or no", read_flag)?.unwrap_or(false);
         let is_lease = |text: &str| matches!(text, "lease" | "quorum").then_some(text == "lease");
         let has_lease_reads = given.take("reads", "lease or quorum", is_lease)?.unwrap_or(false);
@@ -77,7 +82,11 @@ mod tests {
             ("", Some((86_400, None, false, false))),
             ("--keep-history 90m --refuse-flush --reads lease", Some((5_400, None, true, true))),
             ("--keep-history 0 --max-history 0 --reads quorum", Some((0, Some(0), false, false))),
+            ("--keep-history 1H30M --max-history 4b", Some((5_400, Some(4), false, false))),
+            ("--keep-history 5MIN --max-history 100000", Some((300, Some(100_000), false, false))),
             ("--keep-history 24", None),
+            ("--keep-history 1M", None),
+            ("--max-history 99999", None),
             ("--reads local", None),
         ] {
             let mut given = GivenOptions::of(line);

@@ -6,7 +6,7 @@ use super::addresses::other_peers;
 use super::fatal::Fatal;
 use super::files::Source;
 use super::options::GivenOptions;
-use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, standalone_passwords};
+use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, standalone_password};
 use super::settings::{NEEDS_AUTHORITIES, Purpose, Settings, TlsFiles};
 use super::values::{is_local, read_flag, read_path};
 
@@ -34,8 +34,8 @@ pub(super) fn read(
             Some(password) => Ok(Some(password)),
             None => {
                 let file = settings.standalone_password_file.as_deref();
-                let standalone = standalone_passwords(Source::Disk, file, variable(STANDALONE_PASSWORD_VARIABLE))?;
-                Ok(Password::shared_with(&standalone, file))
+                let standalone = standalone_password(Source::Disk, file, variable(STANDALONE_PASSWORD_VARIABLE))?;
+                Ok(standalone.map(|it| it.shared(file)))
             }
         });
         settings.password_error = password.as_ref().err().map(Fatal::to_string);
@@ -47,11 +47,11 @@ pub(super) fn read(
     if given.take("users-file", FILE, read_path)?.is_some() {
         return Err("--users-file is not supported by this program".to_owned().into());
     }
-    settings.password = Password::with_second(password?, Source::Disk, second.as_deref(), &variable)?;
+    let password = password?.map(Password::for_server).transpose()?;
+    settings.password = Password::with_second(password, Source::Disk, second.as_deref(), &variable)?;
     let file = settings.standalone_password_file.as_deref();
     if settings.listen_standalone.is_some() {
-        settings.standalone_passwords =
-            standalone_passwords(Source::Disk, file, variable(STANDALONE_PASSWORD_VARIABLE))?;
+        settings.standalone_password = standalone_password(Source::Disk, file, variable(STANDALONE_PASSWORD_VARIABLE))?;
     }
     if settings.password.is_none() && !is_insecure {
         refuse_exposure(settings)?;
@@ -101,7 +101,7 @@ fn refuse_exposure(settings: &Settings) -> Result<(), String> {
              or use --insecure"
         ));
     }
-    match settings.listen_standalone.filter(|it| !it.ip().is_loopback() && settings.standalone_passwords.is_empty()) {
+    match settings.listen_standalone.filter(|it| !it.ip().is_loopback() && settings.standalone_password.is_none()) {
         None => Ok(()),
         Some(address) => Err(format!(
             "--listen-standalone {address}: this address is not local; set a password with \

@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 
-pub use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, read_standalone_passwords};
+pub use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE};
 pub use super::values::{ADDRESSES, is_local, read_address, read_addresses, read_id, read_indices, read_seconds};
 
 /// The error message when a cluster member has TLS enabled but no CA file.
@@ -22,9 +22,9 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// The standalone port, at which this member looks like a single Redis server and forwards requests to the leader.
     pub listen_standalone: Option<SocketAddr>,
-    /// The one or two passwords for the standalone port. Empty if that port uses `password`.
-    pub standalone_passwords: Vec<Password>,
-    /// The file from which `standalone_passwords` were read.
+    /// The password for the standalone port. `None` if that port uses `password`.
+    pub standalone_password: Option<Password>,
+    /// The file from which `standalone_password` was read.
     pub standalone_password_file: Option<PathBuf>,
     /// The initial members of a new cluster, each with its "host:port". This server is a member even if not listed.
     pub peers: BTreeMap<Id, String>,
@@ -37,7 +37,7 @@ pub struct Settings {
     /// The address at which clients and other members reach this member, if the options contain one.
     pub advertise: Option<String>,
     pub data: PathBuf,
-    /// Whether `data` is from a config file. If it is relative, its meaning then changes with the working directory.
+    /// Whether `data` is from a config file. A single server then does not create that directory.
     pub is_data_from_file: bool,
     /// The cluster's ID, if the options contain one.
     pub cluster: Option<u128>,
@@ -120,7 +120,7 @@ impl Settings {
 
     /// Warnings about probable mistakes in the passwords, such as a space at the end of a line.
     pub fn password_warnings(&self) -> impl Iterator<Item = &str> {
-        self.password.iter().chain(&self.standalone_passwords).flat_map(Password::warnings)
+        self.password.iter().chain(&self.standalone_password).flat_map(Password::warnings)
     }
 
     /// Makes the command-line tools log in as `user` (`--user`), with the password in these settings.
@@ -138,15 +138,15 @@ impl Settings {
     /// The passwords that a client may log in with, on the standalone port or on the cluster port. Empty if no password
     /// is required.
     pub fn client_passwords(&self, is_standalone: bool) -> &[Password] {
-        match is_standalone && !self.standalone_passwords.is_empty() {
-            true => &self.standalone_passwords,
+        match is_standalone && self.standalone_password.is_some() {
+            true => self.standalone_password.as_slice(),
             false => self.password.as_slice(),
         }
     }
 
-    /// Makes `--listen` ask for the passwords of the standalone port.
-    pub(crate) fn share_standalone_passwords(&mut self) {
-        self.password = Password::shared_with(&self.standalone_passwords, self.standalone_password_file.as_deref());
+    /// Makes `--listen` ask for the password of the standalone port.
+    pub(crate) fn share_standalone_password(&mut self) {
+        self.password = self.standalone_password.clone().map(|it| it.shared(self.standalone_password_file.as_deref()));
     }
 
     /// The addresses of the other servers in `--members`, `--peers` and `--join`. With an empty directory, this server

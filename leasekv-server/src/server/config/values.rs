@@ -75,6 +75,16 @@ pub(super) fn read_bytes(text: &str) -> Option<usize> {
     scaled.div_ceil(10_u128.checked_pow(fraction.len().try_into().ok()?)?).try_into().ok()
 }
 
+/// Whether a size is so small that its unit was probably forgotten, as in `512` for 512 MB.
+pub(super) fn lacks_unit(text: &str) -> bool {
+    matches!(text.trim_end().parse(), Ok(1..100_000_u64))
+}
+
+/// Whether a duration has the unit `M`, which means minutes in some programs and months in others.
+pub(super) fn may_be_months(text: &str) -> bool {
+    number_and_unit(text.trim()).1 == "M"
+}
+
 /// Parses a duration such as `90m`, `1h30m` or `1.5 days`. Every value except 0 needs a unit, because a plain `24`
 /// could mean hours or seconds.
 pub(crate) fn read_duration(text: &str) -> Option<Duration> {

@@ -4,14 +4,12 @@
 //! still hold. So it refuses wherever the path or the directory shows a mistake. A directory that already has a store
 //! is never refused here, so that every server survives an upgrade.
 
-mod mounts;
 mod permissions;
 
 use std::path::{Path, PathBuf};
 
 use log::warn;
 
-use self::mounts::{FSTAB, missing_mount};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::options::shown;
 use crate::server::config::safeguards::Safeguards;
@@ -50,31 +48,20 @@ pub(super) fn check(settings: &Settings, safeguards: Safeguards) -> Result<(), F
             "it is a link to a directory that does not exist. Mount its volume, or create that directory",
         )));
     }
-    // This holds for a server with peers too. It would replace the member whose data is on the volume, and if all lack
-    // their volumes, they would found an empty cluster. The error is transient, so that systemd retries.
-    if let Some(point) = missing_mount(data) {
+    // A missing directory is a weaker sign, which a server with peers does without, because it asks those before it
+    // serves. A config file outlives many starts, so a typing error in it is likelier than a first start. On the command
+    // line, only a missing parent counts: it is the usual sign of a volume that is not mounted.
+    let (needed, cause) = match settings.is_data_from_file {
+        true => (Some(data.as_path()), "a single server does not create the directory that its config file names"),
+        false => (data.parent().filter(|it| it.is_absolute()), "its parent directory does not exist"),
+    };
+    if let Some(missing) = needed.filter(|it| is_alone && is_missing(it)) {
+        // The error is transient, so that systemd retries until a volume is mounted.
         return Err(Fatal::transient(refusal(&format!(
-            "{} is a mount point in {FSTAB}, and is not mounted. Mount it. If that volume is no longer used, remove its \
-             line from {FSTAB}",
-            shown_path(&point)
-        ))));
-    }
-    // The next two signs are weaker. A server with peers does without them, because it asks those before it serves.
-    if is_alone && settings.is_data_from_file && data.is_relative() && is_missing(data) {
-        let full = std::path::absolute(data).unwrap_or_else(|_| data.clone());
-        return Err(refusal(&format!(
-            "the config file has a relative path, which depends on the working directory, and {} does not exist. If \
-             this server has run before, give the full path of its directory. {}",
-            shown_path(&full),
-            mkdir_advice(&full)
-        ))
-        .into());
-    }
-    // A missing parent is the usual sign of any other volume that is not mounted.
-    if let Some(parent) = data.parent().filter(|it| is_alone && it.is_absolute() && is_missing(it)) {
-        return Err(Fatal::transient(refusal(&format!(
-            "its parent directory does not exist. If this server has run before, mount its volume. {}",
-            mkdir_advice(parent)
+            "{cause}. If this server has run before, correct the path, or mount its volume. For a new, empty store, run \
+             `install -d -o {} {}`",
+            rustix::process::geteuid().as_raw(),
+            quoted(&std::path::absolute(missing).unwrap_or_else(|_| missing.to_owned()))
         ))));
     }
     if !is_alone && has_unguarded_cluster_port(settings, safeguards) {
@@ -97,12 +84,6 @@ pub(super) fn guard_open_store(settings: &mut Settings, safeguards: Safeguards, 
     for file in redis_files(&settings.data) {
         warn!("{} is ignored: leasekv does not read the files of Redis. {IMPORT}", shown_path(&file));
     }
-    if let Some(point) = missing_mount(&settings.data) {
-        warn!(
-            "{} is a mount point in {FSTAB}, and is not mounted. Mounting it would hide this server's data",
-            shown_path(&point)
-        );
-    }
     if let Some((path, error)) = permissions::restrict(&settings.data).first() {
         warn!(
             "cannot remove the permissions of other users from {}: {error}. As its owner, run `chmod -R o= {}`",
@@ -116,13 +97,13 @@ pub(super) fn guard_open_store(settings: &mut Settings, safeguards: Safeguards, 
             "every local user can read and change all keys at --listen {}. {SET_PASSWORD}, and restart them together",
             settings.listen
         ),
-        false => settings.share_standalone_passwords(),
+        false => settings.share_standalone_password(),
     }
 }
 
 /// Whether the cluster port would bypass the password of the standalone port, and `--insecure` does not allow that.
 fn has_unguarded_cluster_port(settings: &Settings, safeguards: Safeguards) -> bool {
-    settings.password.is_none() && !settings.standalone_passwords.is_empty() && !safeguards.is_insecure
+    settings.password.is_none() && settings.standalone_password.is_some() && !safeguards.is_insecure
 }
 
 /// Whether a path has a placeholder that a shell, a template engine or systemd was meant to replace.
@@ -148,10 +129,6 @@ fn redis_files(directory: &Path) -> Vec<PathBuf> {
 
 fn is_missing(path: &Path) -> bool {
     path.try_exists().is_ok_and(|is| !is)
-}
-
-fn mkdir_advice(directory: &Path) -> String {
-    format!("For a new, empty store, run `mkdir -p {}`", quoted(directory))
 }
 
 /// A path as a word for the shell.

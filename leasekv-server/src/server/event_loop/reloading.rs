@@ -33,7 +33,7 @@ use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::rights::Users;
 use crate::server::config::files::{FileContents, FileError, FileId};
-use crate::server::config::password::{Password, standalone_passwords};
+use crate::server::config::password::{Password, standalone_password};
 use crate::server::config::settings::Settings;
 use crate::server::config::users::UsersFile;
 use crate::server::process::keep_alive::lock;
@@ -68,7 +68,7 @@ const MAX_LISTED_CHARS: usize = 2_000;
 pub(super) enum Group {
     Tls,
     Passwords,
-    StandalonePasswords,
+    StandalonePassword,
     Users(PathBuf),
     Config(ConfigFile),
 }
@@ -78,7 +78,7 @@ pub(super) enum Group {
 pub(super) enum Contents {
     Tls(Tls),
     Passwords(Password),
-    StandalonePasswords(Vec<Password>),
+    StandalonePassword(Password),
     Users(UsersFile),
     Config(Changes),
 }
@@ -130,7 +130,7 @@ impl Group {
                 .flat_map(|it| [&it.certificates, &it.key].into_iter().chain(&it.authorities))
                 .collect(),
             Group::Passwords => settings.password.iter().flat_map(Password::files).collect(),
-            Group::StandalonePasswords => settings.standalone_password_file.iter().collect(),
+            Group::StandalonePassword => settings.standalone_password_file.iter().collect(),
             Group::Users(file) => vec![file],
             Group::Config(file) => vec![&file.path],
         }
@@ -141,10 +141,9 @@ impl Group {
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
             (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read_from(source, files)?))),
             (Group::Passwords, _, Some(password), _) => Ok(password.read_again(source)?.map(Contents::Passwords)),
-            (Group::StandalonePasswords, .., Some(file)) => {
-                let passwords = standalone_passwords(source, Some(file), None).map_err(String::from)?;
-                Ok(Some(Contents::StandalonePasswords(passwords)))
-            }
+            (Group::StandalonePassword, .., Some(file)) => Ok(standalone_password(source, Some(file), None)
+                .map_err(String::from)?
+                .map(Contents::StandalonePassword)),
             (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(source, file).map_err(String::from)?))),
             (Group::Config(file), ..) => Ok(Some(Contents::Config(file.read(source)?))),
             _ => Ok(None),
@@ -365,7 +364,7 @@ impl Reloader {
         let what = match self.group {
             Group::Tls => "cannot reload the TLS files, keeping the previous ones",
             Group::Passwords => "keeping the previous passwords of --listen",
-            Group::StandalonePasswords => "keeping the previous passwords of --listen-standalone",
+            Group::StandalonePassword => "keeping the previous passwords of --listen-standalone",
             Group::Users(_) => "keeping the previous users",
             Group::Config(_) => "cannot use the config file, keeping the previous max-memory",
         };
@@ -417,9 +416,13 @@ impl Reload {
                 note_passwords("--listen", settings.password.as_slice(), std::slice::from_ref(&new));
                 settings.password = Some(new);
             }
-            Contents::StandalonePasswords(new) => {
-                note_passwords("--listen-standalone", &settings.standalone_passwords, &new);
-                settings.standalone_passwords = new;
+            Contents::StandalonePassword(new) => {
+                note_passwords(
+                    "--listen-standalone",
+                    settings.standalone_password.as_slice(),
+                    std::slice::from_ref(&new),
+                );
+                settings.standalone_password = Some(new);
             }
             Contents::Users(_) | Contents::Config(_) => unreachable!("these are applied by `Reloaders::advance`"),
         }
@@ -439,7 +442,7 @@ pub(super) struct Reloaders {
 
 impl Reloaders {
     pub(super) fn new(tls: Option<Tls>, users: Option<&UsersFile>, links: Arc<Mutex<Links>>) -> Reloaders {
-        let mut reloaders = Vec::from([Group::Tls, Group::Passwords, Group::StandalonePasswords].map(Reloader::new));
+        let mut reloaders = Vec::from([Group::Tls, Group::Passwords, Group::StandalonePassword].map(Reloader::new));
         reloaders.extend(users.map(|file| Reloader {
             history: ReadHistory { terminated_file: file.terminated_file, ..ReadHistory::default() },
             ..Reloader::new(Group::Users(file.path.clone()))
@@ -709,7 +712,7 @@ mod tests {
              --listen-standalone 127.0.0.1:1"
         );
         let settings = Settings::with(&options, None);
-        let groups = [Group::Tls, Group::Passwords, Group::StandalonePasswords, Group::Users("a\nb".into())];
+        let groups = [Group::Tls, Group::Passwords, Group::StandalonePassword, Group::Users("a\nb".into())];
         let expected = ["", &format!("{first} or {second}"), &standalone, "a\u{fffd}b"];
         let overdue = |group| Reloader { overdue_reason: Some(String::new()), ..Reloader::new(group) };
         assert_eq!(groups.map(|group| overdue(group).failed_files(&settings).expect("it has failed")), expected);

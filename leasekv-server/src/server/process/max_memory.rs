@@ -44,7 +44,7 @@ mod tests {
         let mut running = Settings::with("", None);
         let mut max_memory = MaxMemory::new(&running, false);
         for (options, given) in
-            [("--max-memory 1mb", Some(1 << 20)), ("--max-memory 0", Some(0)), ("--max-memory 9", Some(9)), ("", None)]
+            [("--max-memory 1mb", Some(1 << 20)), ("--max-memory 0", Some(0)), ("--max-memory 9b", Some(9)), ("", None)]
         {
             let mut started = Settings::with(options, None);
             MaxMemory::new(&started, given.is_some()).derive(limits, &mut started);

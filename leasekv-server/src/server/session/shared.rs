@@ -72,7 +72,7 @@ impl Shared {
     /// This is the case only if applications have their own credentials. Otherwise every client has the operators'
     /// password, so hiding them would protect nothing.
     pub(super) fn hides_operators(&self) -> bool {
-        self.connections.users.is_some() || !self.settings.standalone_passwords.is_empty()
+        self.connections.users.is_some() || self.settings.standalone_password.is_some()
     }
 
     pub(crate) fn member(&self) -> &Member {

@@ -323,7 +323,7 @@ fn a_member_without_a_leader_closes_its_port_until_it_has_one() {
 }
 
 #[test]
-fn the_port_takes_two_passwords_of_its_own_and_reloads_them() {
+fn the_port_takes_one_password_of_its_own_and_reloads_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let [members, own] = ["members", "own"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&members, "members\n").expect("a file");
@@ -342,8 +342,8 @@ fn the_port_takes_two_passwords_of_its_own_and_reloads_them() {
     cluster.client(0).submit(&["AUTH", "old"]).assert_starts_with("WRONGPASS");
     assert_eq!(accepted(), [false, true, false]);
     reload("\u{feff}old\r\n\r\nnew", 1);
-    assert_eq!(accepted(), [false, true, true]);
-    reload("new\n", 2);
+    assert_eq!(accepted(), [false, true, false]);
+    reload("\u{feff}\r\nnew\r\n", 2);
     assert_eq!(accepted(), [false, false, true]);
     reload("", 3);
     assert_eq!(accepted(), [false, false, true]);

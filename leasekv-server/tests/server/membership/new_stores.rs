@@ -26,6 +26,10 @@ fn refusal(directory: &Path, options: &str) -> String {
 const KINDS: [&str; 5] =
     ["", "--members OWN", "--members OWN,127.0.0.1:1", "--peers 2=127.0.0.1:1", "--join 127.0.0.1:1"];
 
+fn advice_to_create(path: &str) -> String {
+    format!("`install -d -o {} {path}`", rustix::process::geteuid().as_raw())
+}
+
 fn entries(directory: &Path) -> usize {
     fs::read_dir(directory).expect("a directory").count()
 }
@@ -36,19 +40,33 @@ fn a_single_server_creates_no_store_below_a_missing_directory() {
     let volume = directory.path().join("volume").display().to_string();
     for kind in &KINDS[..2] {
         let said = refusal(directory.path(), &format!("--data {volume}/kv {kind}"));
-        assert!(said.contains("mount its volume") && said.contains(&format!("`mkdir -p {volume}`")), "{said}");
+        assert!(said.contains("mount its volume") && said.contains(&advice_to_create(&volume)), "{said}");
         assert_eq!(entries(directory.path()), 0);
     }
 }
 
 #[test]
-fn a_single_server_creates_no_directory_for_a_relative_path_in_a_config_file() {
+fn a_single_server_does_not_create_the_directory_that_its_config_file_names() {
     let directory = tempfile::tempdir().expect("a directory");
-    fs::write(directory.path().join("config"), "data = data").expect("a file");
-    let full = directory.path().canonicalize().expect("it exists").join("data");
-    for kind in &KINDS[..2] {
+    let full = directory.path().canonicalize().expect("it exists").join("dtaa").display().to_string();
+    for data in ["dtaa", &full] {
+        fs::write(directory.path().join("config"), format!("data = {data}")).expect("a file");
+        for kind in &KINDS[..2] {
+            let said = refusal(directory.path(), &format!("--config config {kind}"));
+            assert!(said.contains("correct the path") && said.contains(&advice_to_create(&full)), "{said}");
+            assert_eq!(entries(directory.path()), 1);
+        }
+    }
+}
+
+#[test]
+fn no_store_is_named_after_a_comment_of_another_file_format() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (kind, end) in KINDS.into_iter().zip([" ; note", ";", " ; note", " // note", "\t;note"]) {
+        fs::write(directory.path().join("config"), format!("data = {}/kv{end}", directory.path().display()))
+            .expect("a file");
         let said = refusal(directory.path(), &format!("--config config {kind}"));
-        assert!(said.contains("relative path") && said.contains(&format!("`mkdir -p {}`", full.display())), "{said}");
+        assert!(said.contains("config:1: data: a comment must begin with #"), "{said}");
         assert_eq!(entries(directory.path()), 1);
     }
 }
@@ -74,15 +92,16 @@ fn a_link_to_a_missing_volume_is_named() {
 
 /// Earlier releases created such stores, and they must survive an upgrade.
 #[test]
-fn an_existing_store_is_used_although_its_path_has_a_variable() {
+fn an_existing_store_is_used_although_its_path_has_a_variable_or_a_comment() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.terminate(0);
-    let data = cluster.data_dir(0).with_file_name("${DATA_DIR}");
+    let [data, config] = ["${DATA_DIR} ; note", "config"].map(|name| cluster.data_dir(0).with_file_name(name));
     fs::rename(cluster.data_dir(0), &data).expect("a directory");
-    // A later `--data` is refused, so the shell rewrites the harness's value, which is the fifth word.
+    fs::write(&config, format!("data = {}", data.display())).expect("a file");
+    // The shell replaces the harness's `--data`, whose value is the fifth word.
     cluster.set_shell_prelude(&format!(
-        "p=$1 a=$3; shift 5; set -- \"$p\" --listen \"$a\" --data '{}' \"$@\";",
-        data.display()
+        "p=$1 a=$3; shift 5; set -- \"$p\" --listen \"$a\" --config '{}' \"$@\";",
+        config.display()
     ));
     cluster.restart(0);
     assert_eq!(cluster.submit_with_retries(&["DBSIZE"]), Value::Integer(1));
@@ -147,13 +166,13 @@ fn a_single_server_asks_for_the_standalone_password_at_both_ports() {
     assert!(!dump(&[], 2).contains("kept"));
     assert!(dump(&["--standalone-password-file", &file], 0).contains("kept"));
 
-    fs::write(&file, "new\nnewer\n").expect("a file");
+    fs::write(&file, "# managed\nnewer\n").expect("a file");
     cluster.signal(0, Signal::HUP);
     await_reply("it has reloaded", || cluster.client(0).submit(&["AUTH", "newer"]), &Value::ok());
     cluster.client(0).submit(&["AUTH", "old"]).assert_starts_with("WRONGPASS");
 
     // After its next start, it would send no password to this member.
-    fs::write(&file, "new").expect("a file");
+    fs::write(&file, "newer").expect("a file");
     cluster.set_options(&["--password-file", &file]);
     cluster.assert_cannot_join(&[], "restart it with --password-file");
 }
@@ -191,6 +210,33 @@ fn a_comment_in_a_password_file_lets_nobody_in() {
         client.submit(&["AUTH", COMMENT]).assert_starts_with("WRONGPASS");
         assert_eq!(client.submit(&["AUTH", password]), Value::ok());
     }
+}
+
+#[test]
+fn a_line_that_anybody_could_guess_stops_the_start_and_is_not_shown() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let start = |option: &str, text: &str| {
+        fs::write(directory.path().join("first"), "members").expect("a file");
+        fs::write(directory.path().join("file"), text).expect("a file");
+        let first = if option == "password-file" { "" } else { "--password-file first" };
+        let said =
+            refusal(directory.path(), &format!("--data d --listen-standalone 127.0.0.1:0 {first} --{option} file"));
+        assert!(said.contains(&format!("--{option} file: ")) && !said.contains("SECRET"), "{text:?}: {said}");
+        said
+    };
+    for line in ["#Managed by Puppet", "---", "#OLD-SECRET", "; managed", "// managed", "${PASSWORD}", "{{ password }}"]
+    {
+        for option in ["password-file", "second-password-file", "standalone-password-file"] {
+            assert!(start(option, &format!("{line}\n")).contains("anybody could guess"));
+        }
+        for text in [format!("{line}\nSECRET\n"), format!("SECRET\r\n{line}")] {
+            assert!(start("standalone-password-file", &text).contains("lines 1 and 2 both have text"));
+        }
+    }
+    assert!(start("password-file", "#\n# Ansible managed\n#\n\n").contains("anybody could guess"));
+    assert!(
+        start("standalone-password-file", "SECRET\nOTHER-SECRET").contains("`user default on >SECOND ~* &* +@all`")
+    );
 }
 
 #[test]

@@ -79,6 +79,7 @@ fn a_file_with_a_mistake_changes_nothing_and_forbids_a_stop_until_it_is_correcte
     let (cluster, file) = start(1, "max-memory = 1mb\n", &[]);
     let may_stop = |timeout| status(&format!("--may-stop --at {} --timeout {timeout}", cluster.address(0)));
     reload(&cluster, &file, "max-memory = 2mb\nreads = quick\n", ":2: reads quick: expected lease or quorum");
+    reload(&cluster, &file, "max-memory = 2\n", ":1: max-memory 2: expected a unit");
     assert_eq!(max_memory(&cluster), "1048576");
     let text = wait_until("it answers", || {
         Some(run_with_status(&mut may_stop(1), 1)).filter(|text| !text.contains("no server answers"))
@@ -95,10 +96,10 @@ fn reload_on_change_leaves_the_config_file_alone() {
     let option = format!("--standalone-password-file={}", password.path().display());
     let options = ["--reload-on-change", "--insecure", "--listen-standalone", &option];
     let (cluster, file) = start(1, "max-memory = 10mb\n", &options);
-    fs::write(&file, "max-memory = 1").expect("a file");
+    fs::write(&file, "max-memory = 1mb").expect("a file");
     fs::write(&password, "second").expect("a file");
     cluster.await_log(0, "file change: number of passwords");
     fs::write(&password, "third\nfourth").expect("a file");
-    cluster.await_log(0, "--listen-standalone: 2");
+    cluster.await_log(0, "file change: keeping the previous passwords");
     assert_eq!(max_memory(&cluster), "10485760");
 }

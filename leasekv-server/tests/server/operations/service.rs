@@ -60,18 +60,11 @@ fn the_journal_gets_priorities() {
 }
 
 #[test]
-fn values_that_are_probably_not_meant_get_a_warning() {
+fn a_limit_that_lets_no_script_write_gets_a_warning() {
     let directory = tempfile::tempdir().expect("a directory");
-    let options = "--keep-history 1M --max-memory 512 --max-outcome 0 --max-history 512k --disk-reserve 0";
+    let options = "--keep-history 1m --max-memory 512b --max-outcome 0 --max-history 512k --disk-reserve 0";
     let log = journal_of_start(directory.path(), &format!("--data d --listen 127.0.0.1:0 {options}"));
-    for reading in [
-        "--keep-history 1M is read as 60 seconds",
-        "--max-memory 512 is read as 512 bytes",
-        "--max-outcome 0 is read as 0 bytes",
-    ] {
-        assert!(log.contains(&format!("<4>{reading}")), "{log}");
-    }
-    assert_eq!(log.matches("is read as").count(), 3, "{log}");
+    assert!(log.contains("<4>--max-outcome 0 is read as 0 bytes") && log.matches("is read as").count() == 1, "{log}");
 }
 
 #[test]

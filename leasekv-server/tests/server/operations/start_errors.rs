@@ -54,6 +54,34 @@ fn a_config_file_has_the_same_words() {
 }
 
 #[test]
+fn a_slip_in_the_config_file_is_refused_with_its_cause_and_the_right_spelling() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (line, expected) in [
+        ("keep-history = 1M", "Write 1m for a minute, and 30d for a month"),
+        ("keep-history = 6 M", "minutes or months"),
+        ("max-history = 4", "Write 4mb or 4gb, or 4b if you mean bytes"),
+        ("max-memory = 512", "Write 512mb"),
+        ("max-outcome = 64", "Write 64mb"),
+        ("disk-reserve = 128", "Write 128mb"),
+        ("; note", "a comment must begin with #"),
+        (";max-memory = 2gb", "a comment must begin with #"),
+        ("// note", "a comment must begin with #"),
+        ("max-memory = 2gb ; note", "a comment must begin with #"),
+        ("password-file = /etc/leasekv/password // note", "a comment must begin with #"),
+        ("[server]", "no [sections]"),
+        ("maxmemory 2gb", "did you mean max-memory = VALUE?"),
+        ("--max-memory 2gb", "did you mean max-memory = VALUE?"),
+        ("max_clients: 5", "did you mean max-clients = VALUE?"),
+        ("dir /var/lib/redis", "did you mean data = VALUE?"),
+        ("aclfile = users", "did you mean users-file?"),
+    ] {
+        fs::write(&file, line).expect("a file");
+        let (said, status) = run(&["--config", &file.path().to_string_lossy(), "--data", "/none/such/kv"]);
+        assert!(status == Some(2) && said.contains(":1: ") && said.contains(expected), "{line}: {said}");
+    }
+}
+
+#[test]
 fn a_refused_thread_is_an_error_with_its_cause() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));

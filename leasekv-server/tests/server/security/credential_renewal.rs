@@ -186,6 +186,50 @@ fn status_names_the_member_and_the_file_of_a_failed_reload() {
 }
 
 #[test]
+fn a_reload_lets_nobody_in_with_a_comment() {
+    let server = Reloading::start();
+    for (_, name) in &Reloading::FILES[3..] {
+        fs::write(server.path(name), "#Managed by Puppet\n").expect("a file");
+        server.reload(1);
+        assert_eq!(server.accepts("#Managed by Puppet"), [false; 2]);
+        assert!(server.accepts(name).contains(&true));
+        fs::write(server.path(name), name).expect("a file");
+        server.reload(0);
+    }
+}
+
+/// Follows "Change the applications' password" in `security.md`, for clients that log in without a name.
+#[test]
+fn applications_change_their_password_without_a_refused_login() {
+    let own = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&own, "old\n").expect("a file");
+    let option = format!("--standalone-password-file={}", own.path().display());
+    let cluster = Cluster::with_users(3, "user default on ~* &* +@all\n", &[&option]);
+    let works = |position, password| {
+        let mut client = cluster.standalone_client(position);
+        client.submit(&["AUTH", password]) == Value::ok() && client.submit(&["SET", "a", password]) == Value::ok()
+    };
+    let everywhere = |password| (0..3).all(|position| works(position, password));
+    let mut connected = cluster.standalone_client(0);
+    assert_eq!(connected.submit(&["AUTH", "old"]), Value::ok());
+
+    cluster.reload_users("user default on >new ~* &* +@all\n");
+    assert!(everywhere("old") && everywhere("new"));
+
+    fs::write(&own, "new\n").expect("a file");
+    for position in 0..3 {
+        cluster.signal(position, Signal::HUP);
+        wait_until("the old password is refused", || {
+            assert!(everywhere("new"));
+            (!works(position, "old")).then_some(())
+        });
+    }
+    cluster.reload_users("user default on ~* &* +@all\n");
+    assert!(everywhere("new"));
+    assert_eq!(connected.submit(&["GET", "a"]), Value::bulk("new"));
+}
+
+#[test]
 fn a_pipe_in_the_place_of_any_file_fails_the_reload_and_stops_nothing() {
     let mut server = Reloading::start();
     server.await_metric(0);
@@ -245,7 +289,7 @@ fn white_space_in_a_password_gets_a_warning_at_a_reload_at_the_start_and_from_a_
     let warnings = [
         ("first", "one \r\n", "line 1 ends"),
         ("second", "\ttwo\n", "line 1 begins"),
-        ("standalone", "three\r\n\r\nfour \r\n", "line 3 ends"),
+        ("standalone", "\r\n\r\nfour \r\n", "line 3 ends"),
     ]
     .map(|(name, text, flaw)| {
         fs::write(server.path(name), text).expect("a file");

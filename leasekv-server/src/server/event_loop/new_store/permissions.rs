@@ -3,7 +3,8 @@
 //! New files give them none. But a file from an earlier release, or from a copy that was made with a loose umask, keeps
 //! its mode, and the server appends to the last segment of the log.
 //!
-//! The data directory itself stays as it is, because it may be a mount point, or have the operator's files too.
+//! The data directory itself may be a mount point, or have the operator's files too. So it is closed only if one of the
+//! server's files cannot be, for example because it belongs to root.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -21,7 +22,10 @@ pub(super) fn restrict(data: &Path) -> Vec<(PathBuf, io::Error)> {
     let mut paths = own_entries(data);
     // The history and the copies of `member recover` have one level of files.
     paths.extend(Vec::from_iter(paths.iter().flat_map(|folder| own_entries(folder))));
-    paths.into_iter().filter_map(|path| restrict_one(&path).err().map(|error| (path, error))).collect()
+    let open =
+        Vec::from_iter(paths.into_iter().filter_map(|path| restrict_one(&path).err().map(|error| (path, error))));
+    // The `.` leads to the directory even if `data` is a symbolic link.
+    if open.is_empty() || restrict_one(&data.join(".")).is_ok() { Vec::new() } else { open }
 }
 
 /// The files and folders in `directory` that have the names of `docs/server/disk.md`, without symbolic links.

@@ -368,7 +368,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         to.add("max_outcome", settings.max_outcome_bytes);
         to.add("has_users", u8::from(shared.connections.users.is_some()));
         if shared.settings.listen_standalone.is_some() {
-            to.add("has_standalone_password", u8::from(!shared.settings.standalone_passwords.is_empty()));
+            to.add("has_standalone_password", u8::from(shared.settings.standalone_password.is_some()));
         }
     }
     if !is_standalone && !shared.metrics.failed_reloads.is_empty() {

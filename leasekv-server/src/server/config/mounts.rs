@@ -1,6 +1,10 @@
-//! Finds the volume that a path is meant to be on, if that volume is not mounted.
+//! Refuses a data directory whose volume is not mounted.
 //!
-//! The mount point of a missing volume is an ordinary empty directory. Only `/etc/fstab` shows that something belongs
+//! Without the volume, a server would begin an empty store, or serve an old copy that lies under the mount point, and
+//! so grant locks that clients still hold. `--dump` and `member recover` would take that copy for the current data. This
+//! holds for a server with peers too: if all members lack their volumes, nobody knows better.
+//!
+//! The mount point of a missing volume is an ordinary directory. Only `/etc/fstab` shows that something belongs
 //! there. Mounts that it does not list, such as systemd's mount units and ZFS datasets, cannot be checked.
 
 use std::ffi::OsString;
@@ -8,14 +12,26 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-pub(super) const FSTAB: &str = "/etc/fstab";
+use super::fatal::Fatal;
+use super::options::shown;
+
+const FSTAB: &str = "/etc/fstab";
 /// The mounts of this process, in the format of `/etc/fstab`.
 const MOUNTS: &str = "/proc/self/mounts";
 
-/// Returns the mount point in `/etc/fstab` that has `path` at or below it, and is not mounted. Returns `None` if the
-/// tables cannot be read, as on systems other than Linux.
-pub(super) fn missing_mount(path: &Path) -> Option<PathBuf> {
-    find_missing(path, &fs::read(FSTAB).ok()?, &fs::read(MOUNTS).ok()?)
+/// Fails if `data` is at or below a mount point in `/etc/fstab` that is not mounted. Passes if the tables cannot be read,
+/// as on systems other than Linux. The error is transient, so that systemd retries.
+pub(super) fn check(data: &Path) -> Result<(), Fatal> {
+    let tables = fs::read(FSTAB).ok().zip(fs::read(MOUNTS).ok());
+    let Some(point) = tables.and_then(|(fstab, mounts)| find_missing(data, &fstab, &mounts)) else {
+        return Ok(());
+    };
+    Err(Fatal::transient(format!(
+        "--data {}: {} is a mount point in {FSTAB}, and is not mounted. Mount it. If that volume is no longer used, remove \
+         its line from {FSTAB}",
+        shown(&data.to_string_lossy()),
+        shown(&point.to_string_lossy())
+    )))
 }
 
 fn find_missing(path: &Path, fstab: &[u8], mounts: &[u8]) -> Option<PathBuf> {
