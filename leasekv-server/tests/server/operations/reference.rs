@@ -165,7 +165,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["../code/disk-format", "While # of batches", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
     ["../code/disk-format", "one frame, up to #", "../../src/storage/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
     ["members", "up to # members", "../../src/consensus/members", "MAX_MEMBERS"],
-    ["members", "can use # IDs", "../../src/consensus/configuration", "MAX_IDS"],
+    ["members", "can use # IDs", "../../src/consensus/server/configuration", "MAX_IDS"],
 ];
 
 #[test]
