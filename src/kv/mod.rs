@@ -16,8 +16,8 @@
 //! - It tells which followers still owe answers, and how many gets wait. It also asks `routes` to send a take-over
 //!   to the answerer that it replaces, if that one seems dead.
 //!
-//! With the option `plan=star` there are no routes, and the leader answers puts, as in plain Raft. Only after a change
-//! of leader can the former one still be the answerer.
+//! With the option `plan=star` there are no routes, and the leader answers puts, as in plain Raft. A former leader
+//! answers only the puts that it has logged itself and, until it has done so, those of the same client and key.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -456,8 +456,8 @@ impl Service {
         // In the paper, the leader answers (§5.3). Here the entry names the one replica that does, so that the client
         // gets one answer, and all know whose answer may be missing after a failure. In order of preference, it is:
         // 1. The replica that still owes this client an answer for this key, or that earlier put would never get one.
-        // 2. The answerer of the latest unanswered put, unless it seems away. That keeps the answers in order.
-        // 3. The replica that is the first to know of the commit: the last on the route, or with `plan=star` the
+        // 2. On routes, the answerer of the latest unanswered put, unless it seems away. That keeps answers in order.
+        // 3. The replica that is the first to know of the commit: the last on the route, or without routes the
         //    leader. The leader also stands in for a follower that has just restarted.
         let last_on_route = self.replies.unless_restarting(routes.end_of_next_route(consensus));
         let answerer = self.replies.answerer_of_key(client, &key).or_else(|| self.replies.answerer(consensus, routes));

@@ -204,11 +204,16 @@ impl Routes {
         self.quorum_index > Index(1) && consensus.now().since(self.progress_at) > MAX_IDLE
     }
 
+    /// Whether the leader sends new entries along routes, and not to each follower.
+    pub(crate) fn are_in_use(&self) -> bool {
+        self.options.plan == Plan::Route
+    }
+
     /// Returns the replica that will be the first to know that the next entry is committed. If followers forward the
     /// entry along a chain, that is the last follower in the chain. Otherwise it is the leader.
     pub(crate) fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
         let own = consensus.members().own_id();
-        if self.options.plan == Plan::Star {
+        if !self.are_in_use() {
             return own;
         }
         let end = self.next_end.or(self.route_end(consensus).filter(|&id| !self.seems_away(consensus, id)));
@@ -228,6 +233,8 @@ impl Routes {
         self.sync_with_consensus(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
             consensus.flush(now);
+            // Even without routes, a former leader may have puts to answer.
+            self.send_commit_to_answerer(consensus);
             return self.log_doubt(consensus);
         }
         consensus.set_clock(now);

@@ -12,6 +12,7 @@
 //! - Every message between replicas carries the sender's applied index. From these indices, even a new leader can tell
 //!   which puts have been answered. Such puts are called *settled*.
 //! - While there are unsettled puts, new puts get the same answerer, so that answers are sent in log order.
+//!   Without routes, the leader answers new puts itself.
 //!
 //! **The answerer does not respond**
 //!
@@ -182,9 +183,9 @@ impl Replies {
     /// assigned to the latest unanswered put.
     ///
     /// Returns `None` if all puts are answered, or if that replica seems to be away. The caller may then choose any
-    /// replica.
+    /// replica. It is also `None` without routes, because then the leader knows of a commit before any follower.
     pub(in crate::kv) fn answerer(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Id> {
-        self.last_answerer().filter(|&id| !routes.seems_away(consensus, id))
+        self.last_answerer().filter(|&id| routes.are_in_use() && !routes.seems_away(consensus, id))
     }
 
     /// Returns `answerer`, or this replica if `answerer` has not yet got past the puts that it has forgotten.
