@@ -173,6 +173,14 @@ impl<C: Command> Consensus<C> {
         }
     }
 
+    /// Makes a follower ask for pre-votes at once, because a leader responds to that with an append. Call this if there
+    /// probably is a leader already. Its followers refuse the pre-votes, so it is not deposed.
+    pub(crate) fn seek_leader(&mut self) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.seek_leader(&mut self.core);
+        }
+    }
+
     /// Sets the current time without any other effect.
     pub fn set_clock(&mut self, now: Time) {
         self.core.set_clock(now);

@@ -279,7 +279,10 @@ impl Service {
             Leadership::Following(leader) if !self.waiting.held.is_empty() => {
                 debug!("redirecting {} to leader {leader}", requests(self.waiting.held.len()));
             }
-            // The clients of a deposed leader's puts wait until it hears from its successor, which answers a campaign.
+            // The clients of a deposed leader wait until it hears from its successor, which answers a campaign.
+            Leadership::Leaderless if matches!(before, Leadership::Leading(_)) && self.has_waiting_clients() => {
+                consensus.seek_leader();
+            }
             Leadership::Leaderless if self.replies.pending_proposals() > 0 => consensus.hurry_election(),
             Leadership::Following(_) | Leadership::Leaderless => {}
         }
@@ -287,6 +290,10 @@ impl Service {
         for request in self.waiting.take_all() {
             self.handle_request(consensus, routes, request);
         }
+    }
+
+    fn has_waiting_clients(&self) -> bool {
+        self.replies.pending_proposals() > 0 || self.waiting.len() > 0
     }
 
     /// Applies the next batch of committed entries, and answers the puts that this replica is responsible for.

@@ -215,6 +215,12 @@ impl Follower {
         self.hasten(core, election_at, trigger);
     }
 
+    /// Starts a campaign at once, because a client is waiting and there probably is a leader that will respond.
+    pub(crate) fn seek_leader<C: Command>(&mut self, core: &mut Core<C>) {
+        let soon = core.now + jitter(core);
+        self.hasten(core, soon, Trigger::WaitingClient);
+    }
+
     /// Handles a request for a pre-vote, which asks whether this replica would vote for the sender in the next term.
     pub(crate) fn on_pre_vote<C: Command>(&mut self, core: &mut Core<C>, from: Id, request: VoteRequest) {
         let timing = &core.options.timing;
