@@ -51,13 +51,14 @@ impl Service {
             replies,
             inbox,
             waiting,
+            first_puts,
             redirects,
             leadership,
             answers,
             // Not hashed: this only affects the log.
             long_waits: _,
         } = self;
-        (applied, has_apply_backlog, checked_commit, leadership, inbox, answers).hash(hasher);
+        (applied, has_apply_backlog, checked_commit, leadership, inbox, first_puts, answers).hash(hasher);
         store.fingerprint(hasher);
         next_snapshot.as_ref().map(|(through, _)| through).hash(hasher);
         compactor.received().is_some().hash(hasher);

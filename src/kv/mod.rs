@@ -29,6 +29,7 @@
 //! | [`service`] | applying the log, and serving, holding or redirecting requests |
 //! | `reads` | when the leader may answer a get |
 //! | `waiting`, `queue` | requests that wait outside of the log |
+//! | `first_puts` | which puts are urgent, because their clients have stored nothing yet |
 //! | `long_waits` | logging why the leader holds back an answer |
 //! | `redirects` | detecting clients that could not reach the leader |
 //! | [`replies`] | which replica answers a put, and when |
@@ -39,6 +40,7 @@ mod chunks;
 pub mod client;
 pub mod command;
 mod fingerprint;
+mod first_puts;
 mod frozen;
 mod hash;
 mod long_waits;

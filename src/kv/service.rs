@@ -10,6 +10,7 @@ use ::log::{Level, debug, info, log_enabled};
 
 use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
+use super::first_puts::FirstPuts;
 use super::long_waits::LongWaits;
 use super::options::Options;
 use super::reads::ReadPoint;
@@ -47,6 +48,7 @@ pub struct Service {
     /// Requests that have arrived since the last step.
     pub(super) inbox: Vec<Request>,
     pub(super) waiting: Waiting,
+    pub(super) first_puts: FirstPuts,
     pub(super) redirects: Redirects,
     pub(super) leadership: Leadership,
     pub(super) answers: Vec<Answer>,
@@ -81,6 +83,7 @@ impl Service {
             replies: Replies::new(id),
             inbox: Vec::new(),
             waiting: Waiting::new(now),
+            first_puts: FirstPuts::default(),
             redirects: Redirects::default(),
             leadership: Leadership::Leaderless,
             answers: Vec::new(),
@@ -164,7 +167,8 @@ impl Service {
             self.admit_puts(consensus, routes);
             self.sync_with_consensus(consensus, routes);
             let awaited = self.replies.awaited_answerer(consensus, routes);
-            routes.set_awaited(consensus, awaited, self.waiting.reads.len());
+            let has_first_put = self.first_puts.is_waiting(consensus.log().commit_index());
+            routes.set_awaited(consensus, awaited, self.waiting.reads.len() + usize::from(has_first_put));
             routes.set_owing(self.replies.owing(consensus));
             self.long_waits.log(consensus, routes, &self.replies, self.waiting.len() > 0, &self.options.timing);
         }
@@ -319,7 +323,10 @@ impl Service {
             }
             let entry = log.entry(index).expect("committed entries are in the log");
             let took_effect = match entry.command() {
-                Some(Command::Put(put)) => self.store.apply(put),
+                Some(Command::Put(put)) => {
+                    self.first_puts.note_applied(index, put.client);
+                    self.store.apply(put)
+                }
                 Some(Command::TakeOver(_)) | None => true,
             };
             self.applied = index;
@@ -473,6 +480,7 @@ impl Service {
         debug!("the put of client {client} is entry {at}; {} is to answer it", put.answerer);
         self.replies.sync_with_log(consensus, None);
         self.replies.note_proposed(at, &put);
+        self.first_puts.note_proposed(at.index, client);
     }
 
     /// Proposes a `TakeOver` entry for each follower that has the job of answering puts but seems to have failed. Once

@@ -175,7 +175,7 @@ impl Routes {
     ///
     /// - `awaited`: the follower that must answer the pending puts, and the index of the first such put. While this
     ///   follower seems alive, the leader sends it all new entries, and keeps asking how far it has applied the log.
-    /// - `reads`: the number of reads that wait for a lease or a commit.
+    /// - `reads`: the number of reads that wait for a lease or a commit. A put that is as urgent counts as one.
     pub fn set_awaited<C: Command>(&mut self, consensus: &Consensus<C>, awaited: Option<(Id, Index)>, reads: usize) {
         // With a lease, reads wait only for earlier puts. No retry speeds those up while their answerer is away.
         let answerer = awaited.and_then(|(id, _)| consensus.replicator()?.find(id));
@@ -534,7 +534,6 @@ impl Routes {
             reads: u32::try_from(self.waiting_reads).unwrap_or(u32::MAX),
             entry_interval: self.intervals.expected(),
             retry_max: consensus.options().timing.retry_max,
-            committed: log.commit_index().0,
         }
     }
 

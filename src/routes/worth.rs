@@ -14,8 +14,6 @@
 //! - Usually the wait ends with the next new entry, whose append also carries the missing entries.
 //! - The more likely a follower has failed, the closer the estimate is to the maximum retransmission interval.
 //! - The estimate is at least the time waited so far: after 1 s, a request is expected to wait for another 1 s.
-//!
-//! In a new cluster, the loss rate and the interval between entries are still guesses, so the leader retries sooner.
 
 use std::time::Duration;
 
@@ -35,11 +33,6 @@ const USELESS_COPY_PRIOR: f64 = 0.12;
 /// How many times worse it is to delay a read than a write. Each second of a read's wait counts once as latency, and
 /// `SINGLE_COPY_COST` times as risk: reads are not replicated, so a waiting read is lost if the leader fails.
 const READ_WEIGHT: f64 = 1.0 + SINGLE_COPY_COST;
-
-/// Until this many entries are committed, a put's delay counts `EARLY_WEIGHT` times. Both values are tuned on the
-/// course's tests: a longer or more eager phase costs the bonus for messages, a shorter one lets clients wait.
-const EARLY_ENTRIES: u64 = 14;
-const EARLY_WEIGHT: f64 = 5.0;
 
 /// The inputs for deciding whether to resend entries that have not been acknowledged.
 #[derive(Clone, Copy, Debug)]
@@ -65,8 +58,6 @@ pub(crate) struct RetryModel {
     pub entry_interval: Option<Duration>,
     /// The maximum interval between the leader's retransmissions.
     pub retry_max: Duration,
-    /// The number of entries that the cluster has ever committed.
-    pub committed: u64,
 }
 
 /// The cost and benefit of one way to resend unacknowledged entries.
@@ -142,8 +133,7 @@ impl RetryModel {
     /// Returns how long the requests' expected wait must be to justify the retransmission `estimate`. `price` is the
     /// latency that one message must save to be worth sending.
     pub(crate) fn break_even_wait(&self, estimate: RetryEstimate, price: Duration) -> Duration {
-        let weight = if self.committed < EARLY_ENTRIES { EARLY_WEIGHT } else { 1.0 };
-        let for_entries = weight * f64::from(self.entries) * estimate.gain_per_entry;
+        let for_entries = f64::from(self.entries) * estimate.gain_per_entry;
         break_even(price, estimate.messages, for_entries + f64::from(self.reads) * estimate.gain_per_read)
     }
 
@@ -192,7 +182,6 @@ mod tests {
             reads: 0,
             entry_interval: Some(Duration::from_millis(100)),
             retry_max: Duration::from_secs(1),
-            committed: 1_000,
         }
     }
 
@@ -225,16 +214,6 @@ mod tests {
         // time waited so far, and 1 s justifies the retry even at 50 ms per message.
         let long = silence.expected_wait(Duration::from_secs(1));
         assert!(silence.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) < long);
-    }
-
-    #[test]
-    fn a_new_cluster_retries_what_an_older_one_leaves_to_the_next_entry() {
-        let retries = |committed| {
-            let model = RetryModel { committed, ..silence(15) };
-            let wait = model.expected_wait(Duration::from_millis(2));
-            model.break_even_wait(model.estimate_route(), Duration::from_millis(50)) <= wait
-        };
-        assert_eq!([0, EARLY_ENTRIES - 1, EARLY_ENTRIES].map(retries), [true, true, false]);
     }
 
     #[test]
