@@ -39,6 +39,7 @@ impl Routes {
             attempt,
             delivery,
             intervals,
+            unanswered,
             awaited_answerer,
             // Not hashed: these are computed again in each step.
             owing: _,
@@ -67,6 +68,9 @@ impl Routes {
         if !options.message_price.is_zero() {
             let last = intervals.last().map(|at| scale.age(at, Duration::MAX));
             (last, intervals.expected()).hash(hasher);
+        }
+        for &(end, sent_at) in &unanswered.0 {
+            (end, scale.age(sent_at, Duration::MAX)).hash(hasher);
         }
         attempt.is_some().hash(hasher);
         if let Some(attempt) = attempt {

@@ -24,6 +24,7 @@
 //! | `attempt` | the current attempt: what has been sent and still lacks a quorum |
 //! | `worth` | whether sending again saves enough time for the messages that it costs |
 //! | `silence` | polling silent answerers |
+//! | `unanswered` | giving up routes while none of them works |
 //! | `delivery` | the estimated rate of lost messages |
 //! | `intervals` | measured intervals between entries |
 //! | `fingerprint` | hashes of the state for the model checker |
@@ -35,6 +36,7 @@ mod fingerprint;
 mod intervals;
 pub mod options;
 mod silence;
+mod unanswered;
 mod worth;
 
 use std::time::Duration;
@@ -48,6 +50,7 @@ use options::{MAX_IDLE, MAX_STALL, MAX_STALL_ON_LONG_ROUTES, MAX_STALL_ON_ROUTES
 pub use options::{Options, Plan};
 pub(crate) use silence::Silence;
 use silence::SilentFollower;
+use unanswered::UnansweredRoutes;
 use worth::{RetryEstimate, RetryModel};
 
 use crate::consensus::{Body, Command, Consensus, Index, Message, Progress, State, Term, Time};
@@ -70,6 +73,7 @@ pub struct Routes {
     attempt: Option<Attempt>,
     delivery: DeliveryRate,
     intervals: EntryIntervals,
+    unanswered: UnansweredRoutes,
     /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
     awaited_answerer: Option<(Id, Index)>,
     /// The replicas that may still have to answer committed puts.
@@ -121,6 +125,7 @@ impl Routes {
             attempt: None,
             delivery: DeliveryRate::new(remembered),
             intervals: EntryIntervals::default(),
+            unanswered: UnansweredRoutes::default(),
             awaited_answerer: None,
             owing: Vec::new(),
             poll_at: None,
@@ -155,6 +160,7 @@ impl Routes {
         if self.term.is_none() || self.options.plan == Plan::Star {
             return;
         }
+        self.unanswered.note_response(consensus);
         let in_doubt = self.doubts_quorum(consensus);
         if let Some(attempt) = self.attempt.as_mut().filter(|_| !in_doubt) {
             // `failures` counts unanswered appends, and one has just been answered. But one follower ends no doubt.
@@ -206,7 +212,7 @@ impl Routes {
 
     /// Whether the leader sends new entries along routes, and not to each follower.
     pub(crate) fn are_in_use(&self) -> bool {
-        self.options.plan == Plan::Route
+        self.options.plan == Plan::Route && !self.unanswered.are_too_many()
     }
 
     /// Returns the replica that will be the first to know that the next entry is committed. If followers forward the
@@ -243,6 +249,10 @@ impl Routes {
         let told = self.send_commit_to_answerer(consensus);
         self.dispatch(consensus);
         self.retry(consensus);
+        // A trial follows a quorum's acknowledgement. So no client waits for it, and it replaces no heartbeat.
+        if self.attempt.is_none() && self.unanswered.is_trial_due(self.progress_at) {
+            self.send_route(consensus, None);
+        }
         self.poll(consensus, told);
         let in_doubt = self.doubts_quorum(consensus);
         consensus.send_heartbeats(in_doubt);
@@ -311,6 +321,8 @@ impl Routes {
             RetryMethod::Direct { reason: "more appends are unanswered than message loss explains" }
         } else if self.stalled_since(consensus).is_some_and(is_long) {
             RetryMethod::Direct { reason: "routes have reached no quorum for too long" }
+        } else if self.unanswered.are_too_many() {
+            RetryMethod::Direct { reason: "no route has worked lately" }
         } else {
             RetryMethod::Route
         }
@@ -340,7 +352,7 @@ impl Routes {
         consensus.send_along(route, response_wanted, in_doubt);
     }
 
-    fn send_route<C: Command>(&self, consensus: &mut Consensus<C>, end: Option<Id>) {
+    fn send_route<C: Command>(&mut self, consensus: &mut Consensus<C>, end: Option<Id>) {
         let route = self.choose_route(consensus, end);
         let ids = || route.iter().map(Id::to_string).collect::<Vec<_>>().join(", ");
         match end.filter(|end| self.awaited_answerer.is_some_and(|(answerer, _)| answerer == *end)) {
@@ -348,6 +360,12 @@ impl Routes {
             None => debug!("route {}: they are next in turn, or heard last", ids()),
         }
         self.send(consensus, &route, true);
+        // A route of one follower is a direct append. With `remembered_attempts=0`, the leader learns nothing.
+        if let [_, .., end] = route[..]
+            && self.options.remembered_attempts > 0
+        {
+            self.unanswered.note_sent(consensus, end);
+        }
     }
 
     fn send_to_lagging<C: Command>(&mut self, consensus: &mut Consensus<C>) {
@@ -416,7 +434,7 @@ impl Routes {
     /// Sends the entries that were appended since the last call.
     ///
     /// - Normally, the append is forwarded along a chain of just enough followers for a quorum.
-    /// - If the leader seems to be cut off, it sends to the followers directly.
+    /// - If the leader seems to be cut off, or no route works, it sends to the followers directly.
     /// - The first append of a term goes to all followers, to announce the new leader.
     fn dispatch<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let last = consensus.log().last_index();
