@@ -24,7 +24,12 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             rival_leaders_come_before_their_early_oks,
             votes_are_not_taken_for_requests_whose_term_is_not_recognised,
             logs_that_differed_long_ago_are_not_blamed_for_a_stall,
-            logs_that_differ_are_blamed_if_the_follower_refuses_all_later_appends
+            logs_that_differ_are_blamed_if_the_follower_refuses_all_later_appends,
+            logs_that_differ_are_not_blamed_if_they_began_to_differ_after_the_stall,
+            logs_that_differ_are_not_blamed_because_notices_of_commits_get_no_answer,
+            a_candidate_that_answers_clients_is_not_taken_for_a_leader_without_votes,
+            a_leader_without_votes_is_found_with_any_spelling_of_its_role,
+            a_key_error_shows_the_keys_of_its_dict
         ]
     ))
 }
@@ -324,14 +329,98 @@ fn logs_that_differed_long_ago_are_not_blamed_for_a_stall() {
     assert_says(&output, &["may not concern this failure", "the two differed"], &[]);
 }
 
+/// From index 12 on, a follower logs a put in the wrong place. It then refuses all appends.
+const SHIFTS_AND_REFUSES: [(&str, &str); 4] = [
+    ("self.log.append(entry)", "self.log += [self.log[0]] * (index >= 12 and entry['op'] == 'put') + [entry]"),
+    ("if index >= len(self.log) or", "if self.log[0] in self.log[1:] or index >= len(self.log) or"),
+    ("len(self.log))\n            self.send_entries(peer)", "len(self.log))"),
+    REDIRECTS_SLOWLY,
+];
+
 fn logs_that_differ_are_blamed_if_the_follower_refuses_all_later_appends() {
-    let shifts = "self.log += [self.log[0]] * (index >= 8 and entry['op'] == 'put') + [entry]";
+    let output = Student::new(CLASS, &SHIFTS_AND_REFUSES).play(&json!({}));
+    assert_says(why(&output), &["differed"], &[]);
+}
+
+fn logs_that_differ_are_not_blamed_if_they_began_to_differ_after_the_stall() {
+    let stalls = ("if index > self.commit_index and", "if 5 > index > self.commit_index and");
+    let output = Student::new(CLASS, &[&SHIFTS_AND_REFUSES[..], &[stalls]].concat()).play(&json!({}));
+    assert_says(why(&output), &[], &["differed"]);
+    assert_says(&output, &["may not concern this failure", "the two differed"], &[]);
+}
+
+fn logs_that_differ_are_not_blamed_because_notices_of_commits_get_no_answer() {
+    // A follower logs an entry when it is told of its commit. It misses the third notice, which does no harm.
+    let logs_commits = "def on_commit(self, message):
+        if message['index'] != 3:
+            self.log.append(message['entry'])
+
+    def on_offer(self, message):
+        self.role, self.leader = 'follower', message['src']
+        self.reset_timer()
+        index = message['prevLogIndex'] + len(message['entries'])
+        self.send(message['src'], 'AppendEntriesReply', term=self.term, success=True, matchIndex=index)
+
+    def on_append(";
+    let notifies = "self.send(BROADCAST, 'Commit', term=self.term, index=self.last_applied, entry=entry)
+            self.applied_term = entry[";
     let edits = [
-        ("self.log.append(entry)", shifts),
-        ("if index >= len(self.log) or", "if self.log[0] in self.log[1:] or index >= len(self.log) or"),
-        ("len(self.log))\n            self.send_entries(peer)", "len(self.log))"),
+        ("def on_append(", logs_commits),
+        ("self.on_append,", "self.on_offer, 'Commit': self.on_commit,"),
+        ("self.applied_term = entry[", notifies),
+        ("if index > self.commit_index and", "if 15 > index > self.commit_index and"),
         REDIRECTS_SLOWLY,
     ];
-    let output = Student::new(CLASS, &edits).play(&json!({}));
-    assert_says(why(&output), &["differed"], &[]);
+    let student = Student::new(CLASS, &edits);
+    let output = student.play(&json!({}));
+    assert_says(why(&output), &[" if 15 > index"], &["differed"]);
+    assert_says(&fs::read_to_string(student.folder.path().join("run.json")).unwrap(), &["the two differed"], &[]);
+}
+
+/// The Python expressions for a follower, a candidate and a leader.
+const SPELLINGS: [[&str; 3]; 5] = [
+    ["'Follower'", "'Candidate'", "'Leader'"],
+    ["Role.FOLLOWER", "Role.CANDIDATE", "Role.LEADER"],
+    ["'F'", "'C'", "'L'"],
+    ["'passive'", "'electing'", "'master'"],
+    ["0", "1", "2"],
+];
+
+fn with_roles(source: &str, [follower, candidate, leader]: [&str; 3]) -> String {
+    let roles = "import enum\nRole = enum.Enum('Role', 'FOLLOWER CANDIDATE LEADER')\nBATCH = 40";
+    let source = source.replace("BATCH = 40", roles).replace("\"leader\": self", "'leader': self");
+    source.replace("\"follower\"", follower).replace("\"candidate\"", candidate).replace("\"leader\"", leader)
+}
+
+fn a_candidate_that_answers_clients_is_not_taken_for_a_leader_without_votes() {
+    // A candidate names itself as the leader. It waits for its votes, and then leads without changing its role.
+    let source = CLASS
+        .replace("\"candidate\", BROADCAST", "\"candidate\", self.id")
+        .replace("self.role, self.leader = \"leader\", self.id", "pass")
+        .replace("self.role == \"leader\"", "self.leader == self.id and self.next_index")
+        .replace("self.role != \"leader\"", "self.leader != self.id");
+    for spelling in SPELLINGS {
+        let student = Student::new(&with_roles(&source, spelling), &[KEEPS_FIRST_VALUE, REDIRECTS_SLOWLY]);
+        let output = student.play(&json!({"requests": 60}));
+        assert_says(&output, &["self.store.setdefault("], &["rule of Raft", "needs the votes"]);
+        assert_says(&fs::read_to_string(student.folder.path().join("run.json")).unwrap(), &[], &["needs the votes"]);
+    }
+}
+
+fn a_leader_without_votes_is_found_with_any_spelling_of_its_role() {
+    for spelling in SPELLINGS {
+        let edits = [(">= self.majority:", ">= 2:"), KEEPS_FIRST_VALUE, REDIRECTS_SLOWLY];
+        let output = Student::new(&with_roles(CLASS, spelling), &edits).play(&json!({"replicas": 5}));
+        assert_says(&output, &[&format!("became {} at ", spelling[2]), "needs the votes of 3 of 5"], &[]);
+    }
+}
+
+fn a_key_error_shows_the_keys_of_its_dict() {
+    let keys = "['src', 'dst', 'leader', 'type', 'term', 'prevLogIndex', 'prevLogTerm', 'entries', 'leaderCommit']";
+    for misspelt in ["message['leader_commit']", "message.pop('leader_commit')"] {
+        let student = Student::new(CLASS, &[("message[\"leaderCommit\"]", misspelt)]);
+        let output = student.play(&json!({}));
+        assert_says(why(&output), &["KeyError: 'leader_commit'", "with the keys ['src', ", "'leaderCommit']"], &[]);
+        assert_says(&fs::read_to_string(student.folder.path().join("run.json")).unwrap(), &[keys], &["a dict of"]);
+    }
 }

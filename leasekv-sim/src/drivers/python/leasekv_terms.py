@@ -226,6 +226,11 @@ def show(value: Any, width: int = MAX_WIDTH) -> str | None:
     if type(value) is str or type(value) is bytes:
         return repr(value[:width])[:-1] + "…"
     size = _length(value)
+    # Only the values of an exception get more room. The keys of a dict then show a misspelt one.
+    if width > MAX_WIDTH and id(type(value)) in _DICTS and size < width:
+        keys = _written(list(dict.keys(value)), 2 * width)
+        if keys:
+            return f"a {kind_of(value).name} with the keys {keys}"
     return None if size is MISSING else f"a {kind_of(value).name} of {size} item{'s' * (size != 1)}"
 
 

@@ -52,6 +52,11 @@ pub(super) struct Violation {
 /// `None` if there is none or the recording cannot show one.
 pub(super) fn votes(run: &RecordedRun<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Violation> {
     let (point, id) = (reign.start, reign.start.id);
+    // A value such as `1` may be a candidate's, if candidates answer clients. A replica becomes a candidate on a
+    // timeout, so such a value counts only if the replica took it on another replica's message.
+    if !roles.is_named && run.triggering_read(point).and_then(|read| run.sender(read)).is_none() {
+        return None;
+    }
     let began = run.before_change(id, roles.election_start(run, reign)?);
     // `began` is the change of the term or role that seems to start the election. If that change directly follows
     // another replica's message, the election may have started earlier, so nothing is reported. For example, some
@@ -108,17 +113,20 @@ pub(super) struct Difference<'a> {
 }
 
 impl Difference<'_> {
-    /// Whether the follower has answered a later message of that type without refusing it. Replication then goes on.
-    pub(super) fn is_overlooked(&self, run: &RecordedRun<'_>) -> bool {
+    /// Whether the difference keeps the follower from taking further entries: it has replied to later messages of that
+    /// type, and each reply was a refusal. Silence proves nothing, because a program need not answer every type.
+    pub(super) fn blocks_replication(&self, run: &RecordedRun<'_>) -> bool {
         let (id, kind) = (self.violation.point.id, Header::of(&self.append.text).kind);
         let later = run.replica(id).sends.iter().filter(|sent| sent.order > self.append.order);
-        later.filter(|sent| !refuses(&sent.text)).any(|sent| {
+        let replies = later.filter(|sent| {
             run.triggering_read(run.before_send(id, sent)).is_some_and(|read| {
                 let header = Header::of(&read.text);
                 let is_reply = sent.header.as_ref().is_some_and(|(to, _)| Some(*to) == header.src);
                 read.order > self.append.order && header.kind == kind && is_reply
             })
-        })
+        });
+        let mut replies = replies.peekable();
+        replies.peek().is_some() && replies.all(|sent| refuses(&sent.text))
     }
 }
 

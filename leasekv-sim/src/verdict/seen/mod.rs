@@ -149,7 +149,7 @@ fn collect_findings(
             let mut open = watched
                 .differences
                 .iter()
-                .filter(|difference| difference.violation.point.id == id && difference.until > since);
+                .filter(|it| it.violation.point.id == id && it.violation.point.time <= since && it.until > since);
             // An excerpt's first *mark* (annotation) lists the expressions of the statement that crashed, such as
             // `len(self.log)` or `self.log[i]`. Split them at brackets to get the names of the variables.
             let marks =

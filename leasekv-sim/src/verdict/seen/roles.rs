@@ -20,6 +20,8 @@ use leasekv::id::Id;
 const MAX_ROLES: usize = 6;
 /// How many acknowledged puts are sampled to see which role the acknowledging replica had.
 const SAMPLES: usize = 20;
+/// The spellings of the leader's role, as [`word`] returns them.
+const LEADER: [&str; 5] = ["leader", "l", "leaderstate", "leaderrole", "leading"];
 
 /// A period in which a replica was leader, according to its role variable.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +35,8 @@ pub(super) struct Reign {
 pub(super) struct Roles<'a> {
     /// The name of the role variable, and the value that it has in a leader.
     pub role: Option<(&'a str, &'a Value)>,
+    /// Whether that value says so itself, as `'leader'` does and `2` does not.
+    pub is_named: bool,
     pub term: Option<&'a str>,
     /// The periods of leadership of all replicas, ordered by their start.
     pub reigns: Vec<Reign>,
@@ -64,7 +68,7 @@ impl<'a> Roles<'a> {
         });
         // Prefer an attribute such as `self.term` to a plain name, and then the shortest name.
         let term = terms.map(|entry| *entry.0).min_by_key(|name| (name.matches('.').count() == 0, name.len()));
-        Roles { role, term, reigns }
+        Roles { role, is_named: role.is_some_and(|role| says_leader(role.0, role.1)), term, reigns }
     }
 
     pub(super) fn reign_at(&self, point: Point) -> Option<&Reign> {
@@ -103,6 +107,17 @@ pub(super) fn contains_any(text: &str, parts: &[&str]) -> bool {
     parts.iter().any(|part| text.contains(part))
 }
 
+/// The letters of a value in lower case, such as `leader` for `'Leader'` and for `Role.LEADER`.
+fn word(value: &Value) -> String {
+    last_part(&value.to_string()).to_lowercase().chars().filter(char::is_ascii_alphabetic).collect()
+}
+
+/// Whether `value` of the variable `name` is a spelling of "leader", or is `True` in a flag such as `is_leader`.
+fn says_leader(name: &str, value: &Value) -> bool {
+    let word = word(value);
+    LEADER.contains(&word.as_str()) || word == "true" && contains_any(last_part(name), &["lead"])
+}
+
 /// Finds the role variable and its value in a leader.
 ///
 /// A candidate variable has 2 to [`MAX_ROLES`] distinct values, and its name does not suggest a timer, an index or a
@@ -120,7 +135,8 @@ pub(super) fn contains_any(text: &str, parts: &[&str]) -> bool {
 ///
 /// - The value means leader, and acknowledges puts. If no put was acknowledged, meaning leader is enough.
 /// - The variable has a role name, and the value acknowledges puts and is not a replica's ID. In addition, only a
-///   minority of the replicas had the value when the first sampled put was acknowledged.
+///   minority of the replicas had the value when the first sampled put was acknowledged. A replica with a bug may
+///   acknowledge puts in any role, so the value must not name another role, and no other value may mean leader.
 ///
 /// Among the accepted candidates, a value that means leader is preferred, then a role name, and then the shortest name.
 fn role<'a>(run: &RecordedRun<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Option<(&'a str, &'a Value)> {
@@ -157,12 +173,15 @@ fn role<'a>(run: &RecordedRun<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -
             };
             let acknowledges_puts = !oks.is_empty() && 2 * oks.iter().filter(|point| has(**point)).count() > oks.len();
             let is_in_minority = || run.ids().filter(|id| has(run.after(*id, oks[0].time))).count() < run.majority();
-            let word: String = last_part(&text).to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
-            let means_leader = word == "leader" && (has_role_name || acknowledges_puts)
-                || has_role_name && ["l", "leaderstate", "leaderrole", "leading"].contains(&word.as_str());
+            let word = word(value);
+            let means_leader =
+                word == "leader" && acknowledges_puts || has_role_name && LEADER.contains(&word.as_str());
+            let is_other_role = contains_any(&word, &["cand", "follow"])
+                || ["c", "f"].contains(&word.as_str())
+                || values.iter().any(|other| other != &value && says_leader(name, other));
             let is_id = text.trim_matches('\'').parse::<Id>().is_ok();
             if means_leader && (acknowledges_puts || oks.is_empty())
-                || has_role_name && !is_id && acknowledges_puts && is_in_minority()
+                || has_role_name && !is_id && !is_other_role && acknowledges_puts && is_in_minority()
             {
                 found.push(((means_leader, has_role_name, std::cmp::Reverse(name.len())), name, value));
             }

@@ -36,7 +36,7 @@ use leasekv::id::Id;
 
 /// Work that began before a failure may continue for this long. A statement counts as still running only if it runs
 /// later than that.
-const GRACE: Duration = Duration::from_millis(100);
+pub(super) const GRACE: Duration = Duration::from_millis(100);
 /// One search visits at most this many statements.
 const MAX_VISITED: usize = 100;
 

@@ -34,7 +34,7 @@ use std::time::Duration;
 use super::puts::{Holdings, describe_holds};
 use super::recorded_run::{Header, Point, REACTION_TIME, RecordedRun, list_ids};
 use super::roles::number;
-use super::stalls::{Stall, is_role_or_type};
+use super::stalls::{GRACE, Stall, is_role_or_type};
 use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
 use super::{Notes, Watched, checks, exceptions, excerpts, locations, silence};
 use crate::protocol::message::Op;
@@ -114,9 +114,12 @@ fn explain_since(run: &RecordedRun<'_>, watched: &Watched<'_>, cause: &Diagnosis
     );
     let leader = reign.map(|reign| reign.start.id);
     // Report a lasting difference between logs only if it involves the leader. If there is no leader, differing logs
-    // are not the reason why the requests wait. Nor are they if the follower has confirmed appends in spite of them.
-    let mut lasting =
-        watched.differences.iter().filter(|difference| difference.until > until && !difference.is_overlooked(run));
+    // are not the reason why the requests wait. Nor are they if they began to differ only after the failure.
+    let mut lasting = watched.differences.iter().filter(|difference| {
+        difference.violation.point.time <= since + GRACE
+            && difference.until > until
+            && difference.blocks_replication(run)
+    });
     let difference =
         lasting.find(|difference| [Some(difference.sender), Some(difference.violation.point.id)].contains(&leader));
     notes.add_violation(run, difference.map(|difference| difference.violation.clone()));
