@@ -272,7 +272,7 @@ pub struct Unanswered {
     /// The replica that the request was sent to. `None` if the client knew of no live replica.
     pub to: Option<Id>,
     /// What the network did with the request message. `UnderWay` means that the message was passed on to the replica:
-    /// this field is not updated when the message arrives.
+    /// this field is not updated when the message arrives. `Dead` means that the replica was killed at that moment.
     pub fate: Fate,
 }
 

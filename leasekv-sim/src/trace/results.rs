@@ -149,7 +149,7 @@ fn duplicates(report: &Report) -> Value {
     all.collect()
 }
 
-/// Lists the client requests that got no answer. Each item says whether the request reached a replica.
+/// Lists the client requests that got no answer. Each item says where the request was last seen.
 fn unanswered(report: &Report) -> Value {
     let all = report.observed.unanswered.iter().take(MAX_LISTED);
     let all = all.map(|it| {

@@ -83,7 +83,9 @@ pub(crate) fn last_seen(attempt: &Unanswered) -> String {
         (Fate::Lost, _) => "the network lost it",
         (_, None) => "no replica was alive to receive it",
         (Fate::NotReady, _) => "it had not sent its hello",
-        (_, Some(to)) => return format!("last seen at {at} when {to} got it"),
+        (Fate::Dead, Some(to)) => return format!("sent to {to} at {at}, the moment of its kill"),
+        // It need not have arrived: the receiver may have been paused, or have died while it was in flight.
+        (_, Some(to)) => return format!("sent to {to} at {at}"),
     };
     match attempt.to {
         Some(to) => format!("{to} did not get it at {at}: {why}"),

@@ -310,6 +310,17 @@ impl Observer {
         self.attempts.insert(mid, attempt);
     }
 
+    /// Records that `replica` was killed in the turn in which the attempt `mid` was sent to it, and so did not get it.
+    pub(super) fn note_doomed(&mut self, mid: Mid, replica: usize) {
+        let is_open = |attempt: &&mut Attempt| attempt.fate == Fate::UnderWay && attempt.answered.is_none();
+        if let Some(attempt) = self.attempts.get_mut(&mid).filter(is_open) {
+            attempt.fate = Fate::Dead;
+            let number = attempt.request;
+            self.observed.replicas[replica].requests -= 1;
+            self.update_request(number, |request| request.received = None);
+        }
+    }
+
     pub(super) fn note_still_held(&mut self, mid: Mid, now: Duration) {
         if let Some(number) = self.attempts.get(&mid).map(|attempt| attempt.request) {
             self.update_request(number, |request| request.received = request.received.map(|(_, id)| (now, id)));

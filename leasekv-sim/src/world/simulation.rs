@@ -830,6 +830,7 @@ impl<P: Clone> Simulation<P> {
     fn silence(&mut self, replica: usize) {
         for attempt in self.turn.requests_sent_to(replica) {
             self.clients.doom(attempt);
+            self.output.observer.note_doomed(attempt, replica);
         }
         self.states.kill(replica);
     }

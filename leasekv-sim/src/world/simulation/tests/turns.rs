@@ -100,6 +100,23 @@ fn events_count_in_bursts_where_it_is_said() {
 }
 
 #[test]
+fn a_replica_is_not_said_to_have_got_the_requests_that_were_sent_at_its_kill() {
+    let mut stage = in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
+    stage.elect(Id(3));
+    stage.fire();
+    let (to, early) = requests(&stage.turn(1.0)).remove(0);
+    stage.answer(to, &early, AnswerKind::Redirect);
+    stage.fire();
+    let before = 1 + u64::from(to == 3);
+    assert_eq!(kills(&stage.turn(1.25)), [3]);
+    let observed = stage.report().observed;
+    let last_seen: Vec<String> = observed.unanswered.iter().map(crate::verdict::costs::last_seen).collect();
+    let doomed = "sent to 0003 at 1.250 s, the moment of its kill";
+    assert_eq!(last_seen, ["sent to 0003 at 1.000 s", doomed, doomed]);
+    assert_eq!(observed.replicas[3].requests, before);
+}
+
+#[test]
 fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
     let mut stage = in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
