@@ -612,6 +612,13 @@ mod tests {
         assert!(!whole.to_lowercase().contains("incomplete"), "{whole}");
     }
 
+    #[test]
+    fn causes_beyond_the_fourth_are_counted() {
+        let mut failed = finished();
+        failed.causes = vec![failed.causes[0].clone(); 6];
+        assert!(report(&failed, false, Paint::new(false)).contains("and 2 more causes in the report\n"));
+    }
+
     /// A run without requests in which all replicas start and 0000 leads. Then `last` happens.
     fn ending_with<'a>(last: impl IntoIterator<Item = Input<'a, ()>>) -> Report {
         let mut simulation = Simulation::new(Arc::new(config(json!({"requests": 0}))), 7, false);

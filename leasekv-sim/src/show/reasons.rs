@@ -7,7 +7,7 @@ use console::Style;
 
 use super::paint::Paint;
 use crate::config::Metric;
-use crate::verdict::causes::{CauseKind, Diagnosis, Evidence, Finding};
+use crate::verdict::causes::{CauseKind, Diagnosis, Evidence, Finding, plural};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
 
@@ -70,7 +70,10 @@ pub(super) fn write_causes(
             }
         }
     }
-    Ok(())
+    match hints_begin(report).saturating_sub(MAX_CAUSES) {
+        0 => Ok(()),
+        left => writeln!(text, "{indent}and {} in the report", plural(left as u64, "more cause")),
+    }
 }
 
 /// Writes what [`Told::Facts`] has left out, for a failure without an excerpt.
