@@ -114,6 +114,7 @@ fn replica(replica: &Replica) -> Value {
         "exit": replica.exit.map(|(time, stack)| json!({"time": nanoseconds(time), "stack": stack})),
         "hang": replica.hang,
         "exceptions": exceptions.collect::<Value>(),
+        "exceptions_left_out": replica.exceptions.len().saturating_sub(MAX_EXCEPTIONS),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::sweep::MAX_FAILURE_CHARACTERS;
+use super::sweep::why;
 use crate::config::Metric;
 use crate::verdict::samples::Sample;
 
@@ -38,6 +38,6 @@ fn result(run: &Sample) -> Value {
         "metrics": by_metric(run.values.map(Value::from)),
         "tiers": by_metric(run.tiers.map(|tier| tier.number().into())),
         "skipped": run.skipped_fault,
-        "why": has_failed.then(|| run.why().chars().take(MAX_FAILURE_CHARACTERS).collect::<String>()),
+        "why": has_failed.then(|| why(run)),
     })
 }

@@ -1,6 +1,8 @@
 //! Trims the replicas' output for the HTML report. Keeps each replica's lines at the start, around the failure and at
 //! the end, up to a total size limit.
 
+use std::borrow::Cow;
+
 use serde::Serialize;
 
 use crate::trace::cut;
@@ -15,7 +17,7 @@ pub(super) struct Output<'a> {
     time: Vec<u64>,
     replica: Vec<i32>,
     stderr: Vec<u8>,
-    text: Vec<&'a str>,
+    text: Vec<Cow<'a, str>>,
     /// For each replica, its gaps: the times of the first and the last omitted line, and the number of lines.
     gaps: Vec<Vec<(u64, u64, usize)>>,
 }
@@ -37,8 +39,8 @@ pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], failure_ns: Option<u6
         columns.time.push(line.time_ns);
         columns.replica.push(replica);
         columns.stderr.push(u8::from(line.stream == "stderr"));
-        let end = (0..=MAX_LINE_BYTES.min(line.text.len())).rev().find(|end| line.text.is_char_boundary(*end));
-        columns.text.push(&line.text[..end.unwrap_or(0)]);
+        let start = &line.text[..line.text.floor_char_boundary(MAX_LINE_BYTES)];
+        columns.text.push(if start.len() < line.text.len() { format!("{start}…").into() } else { start.into() });
     }
     columns
 }
@@ -63,5 +65,6 @@ mod tests {
         assert!((390..410).all(|time| columns.time.contains(&time)));
         assert_eq!((columns.time[0], columns.time.last()), (1, Some(&1_000)));
         assert!(columns.time.is_sorted());
+        assert!(columns.text.iter().all(|text| text.ends_with("é…")), "a line that is cut says so");
     }
 }

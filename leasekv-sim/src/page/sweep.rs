@@ -12,7 +12,7 @@ const MAX_VALUES: usize = 2_000;
 const WORST_SEEDS: usize = 5;
 const MAX_FAILURES: usize = 50;
 /// The longest description of a failure, in characters.
-pub(super) const MAX_FAILURE_CHARACTERS: usize = 2_000;
+const MAX_FAILURE_CHARACTERS: usize = 2_000;
 
 /// Converts the results of a batch of runs to JSON. `planned` is the number of runs that were requested.
 pub(super) fn to_json(sweeps: &[Sweep], planned: u64) -> String {
@@ -64,8 +64,7 @@ fn sweep(sweep: &Sweep) -> Value {
                 None if sample.has_failed() => "failed",
                 None => return None,
             };
-            let text: String = sample.why().chars().take(MAX_FAILURE_CHARACTERS).collect();
-            Some(json!({"seed": sample.seed, "kind": kind, "text": text, "incomplete": sample.incomplete,
+            Some(json!({"seed": sample.seed, "kind": kind, "text": why(sample), "incomplete": sample.incomplete,
                 "command": command(sample.seed)}))
         })
         .collect();
@@ -97,6 +96,15 @@ fn sweep(sweep: &Sweep) -> Value {
         "failed": failures.len(),
         "metrics": metrics,
     })
+}
+
+/// Says why a run failed. A long text is cut, and ends with an ellipsis.
+pub(super) fn why(sample: &Sample) -> String {
+    let text = sample.why();
+    match text.char_indices().nth(MAX_FAILURE_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 /// Returns the seeds of the runs in which a metric has the highest values.
@@ -138,6 +146,13 @@ mod tests {
         assert_eq!(sample("incorrect: expected a, got b").why(), "the cause");
         assert_eq!(sample("not linearizable:\nput a, get b").why(), "the cause");
         assert_eq!(sample("Log Matching at 1 s").why(), "Log Matching at 1 s");
+    }
+
+    #[test]
+    fn a_reason_that_is_cut_says_so() {
+        let sample = |length| Sample { violation: Some("é".repeat(length)), ..Sample::of_panic(1, String::new()) };
+        assert_eq!(why(&sample(2_000)), "é".repeat(2_000));
+        assert_eq!(why(&sample(2_001)), "é".repeat(2_000) + "…");
     }
 
     #[test]

@@ -249,3 +249,24 @@ fn an_election_lists_its_voters() {
     assert!(row("role ") == ["leader"] && row("voters ").is_empty());
     assert_eq!(browser.console_errors(), json!([]));
 }
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn the_key_f_keeps_the_followed_request_if_an_append_also_carries_another() {
+    let (browser, _played) = open();
+    let [append, request] = [0, 1].map(|at| {
+        browser.number(&format!(
+            "Object.entries(leasekv.model.messages.related).filter(([, list]) => list.length > 1)
+               .map(([n, list]) => [Number(n), ...[list.at(-1), list[0]].map((it) => leasekv.model.attempts.request[it])])
+               .find(([, last, first]) => last !== first)[{at}]"
+        ))
+    });
+    for (button, others) in [("#only", "hidden"), ("#follow", "faint")] {
+        search(&browser, &format!("#{request}"), button);
+        browser.run(&format!("leasekv.showMessage({append})"));
+        browser.type_into("#diagram", "f");
+        let showing = browser.text("#showing");
+        assert!(showing.starts_with(&format!("Request #{request}: all other messages are {others}")), "{showing}");
+    }
+    assert_eq!(browser.console_errors(), json!([]));
+}

@@ -7,6 +7,7 @@
 //!
 //! With `LEASEKV_SCREENSHOTS=DIR`, some tests also save screenshots in that directory.
 
+mod exactness;
 mod failures;
 mod following;
 mod foreign;

@@ -372,3 +372,44 @@ fn a_guess_stands_apart_from_the_fact() {
     assert_eq!(browser.text("#story .cause"), "✗ it failed\nGuess, assuming that it votes: count");
     assert_eq!(browser.text("#story .guess"), "Guess, assuming that it votes: count");
 }
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn the_failing_line_and_its_variables_stay_while_nothing_else_is_selected() {
+    const ESCAPE: &str = "\u{E00C}";
+    for (mistake, file, line) in [
+        (CUTS_THE_VALUE, "replica.py", "value=self.store.get("),
+        (CRASHES_AT_THE_GET, "store.py", CRASHES_AT_THE_GET.1),
+    ] {
+        let program = Program::with(&[mistake]);
+        let browser = program.open_report();
+        let variables = browser.text("#variables");
+        let assert_stays = || {
+            program.assert_marked(&browser, file, line);
+            assert_eq!(browser.text("#variables"), variables);
+        };
+        browser.type_into("#diagram", ESCAPE);
+        assert_stays();
+        browser.screenshot("source-after-escape");
+        select(&browser, "copy");
+        browser.type_into("#diagram", ESCAPE);
+        assert_stays();
+        browser.type_into("#search", "#0\u{E007}");
+        assert_stays();
+        browser.click(".event");
+        assert_eq!(browser.console_errors(), json!([]));
+    }
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn a_value_in_the_history_of_a_variable_stands_apart_from_its_line() {
+    let program = Program::with(&[CUTS_THE_VALUE]);
+    let browser = program.open_report();
+    browser.click(&format!("{} th button", row("self.store.puts")));
+    let change = ".history:not([hidden]) li";
+    assert!(browser.text(change).ends_with(" s store.py:13: 1"), "{}", browser.text(change));
+    assert_eq!(browser.text(&format!("{change} b")), "1");
+    browser.run(&format!("document.querySelector({change:?}).scrollIntoView({{block: 'center'}})"));
+    browser.screenshot("source-history");
+}

@@ -100,6 +100,7 @@ fn each_operation_of_the_proof_has_its_number_and_its_whole_bar() {
     let numbers =
         browser.run("return [...document.querySelectorAll('.operations tbody th')].map((it) => it.textContent)");
     assert_eq!(numbers, json!([&run.put, &run.get].map(|line| format!("#{}", line["request"]))));
+    assert!(!browser.text("#proofs").contains("another get"));
     let are_whole = "return [...document.querySelectorAll('.operations .bar')].every((it) => { \
         const [bar, cell] = [it, it.parentElement].map((element) => element.getBoundingClientRect()); \
         return bar.width >= 7 && bar.left >= cell.left - 0.5 && bar.right <= cell.right + 0.5; })";
@@ -122,4 +123,57 @@ fn a_get_that_returns_null_is_shown_with_its_put() {
     run.browser.click(".event.violation");
     let facts = run.browser.text("#panel .facts");
     assert!(facts.contains("returned no string\nright value "), "{facts}");
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn the_step_of_a_wrong_answer_has_its_value_beside_that_of_the_put() {
+    let run = WrongRead::open("'<b>lost'");
+    let (browser, put, get) = (&run.browser, &run.put, &run.get);
+    let (key, value) = (put["data"]["key"].as_str().unwrap(), put["data"]["value"].as_str().unwrap());
+    let step = format!("ok → “<b>lost” (wrong: put #{} wrote “{value}”)", put["request"]);
+    let panel = browser.text("#panel");
+    for part in [&step, &format!("{key} = {value}"), &format!("{key} → “<b>lost”")] {
+        assert!(panel.contains(part), "{part} in {panel}");
+    }
+    browser.click("#panel .requests li:last-child .link");
+    assert_eq!(browser.text("#panel h2"), format!("Request #{}", get["request"]));
+    let panel = browser.text("#panel");
+    assert!(panel.contains(&step) && panel.contains("returned “<b>lost”"), "{panel}");
+    browser.screenshot("wrong-step");
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn each_of_many_wrong_values_names_its_request_and_key_and_the_rest_are_counted() {
+    let program = Program::with(&[ANSWERS_AT_ONCE, (STORES, "self.values[key] = ''")]);
+    program.bench("-r @replica.py simple-1 --virtual --seed 1 --report @report.html --trace @trace.jsonl");
+    let trace = program.read("trace.jsonl");
+    let lines: Vec<Value> = trace.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let wrongs = lines.iter().filter(|line| line["effect"] == "wrong");
+    let gets: Vec<&Value> = wrongs.map(|wrong| lines.iter().find(|it| it["MID"] == wrong["MID"]).unwrap()).collect();
+    let subject = |get: &Value| format!("get #{}, key {}", get["request"], get["data"]["key"].as_str().unwrap());
+    let browser = Browser::start();
+    browser.open(&program.path("report.html"));
+    let buttons = browser.run("return [...document.querySelectorAll('.event.violation')].map((it) => it.textContent)");
+    for get in &gets[..10] {
+        assert!(buttons.to_string().contains(&format!(" {}: wrong value", subject(get))), "{get} in {buttons}");
+    }
+    let rest = format!("and {} more", gets.len() - 10);
+    assert_eq!(browser.run("return document.querySelector('.events > .soft').textContent"), rest);
+    browser.screenshot("wrong-buttons");
+
+    let proof = lines.iter().find(|line| line["kind"] == "history").unwrap()["operations"].as_array().unwrap();
+    let proven = proof.iter().find(|it| it["op"] == "get").unwrap();
+    let proven = gets.iter().find(|get| get["request"] == proven["request"]).unwrap();
+    assert!(browser.text("#proofs figcaption").ends_with(&subject(proven)));
+    assert_ne!(proven, &gets[0]);
+    let remark = format!("The first cause names another get: #{}.", gets[0]["request"]);
+    assert!(browser.text("#proofs").contains(&remark));
+    browser.click("#proofs summary");
+    assert_eq!(browser.text("#proofs summary"), format!("Incorrect answers and messages: {}", gets.len()));
+    assert!(browser.text("#proofs details").ends_with(&rest));
+    browser.screenshot("wrong-list");
+    assert_eq!(browser.console_errors(), json!([]));
 }

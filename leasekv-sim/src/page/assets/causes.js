@@ -111,9 +111,11 @@ L.causes = (model, hooks) => {
   const isStory = failed && isWrongValue(causes[0]);
   const began = times.length ? Math.min(...times) : undefined;
   const when = isStory ? Math.max(...times) : began;
+  // The requests that the main cause names.
+  const named = failed && !isEnding(causes[0]) ? namedIn(causes[0].text) : [];
   // If the main cause names one of the requests `ids`, returns it and those that the cause compares it with.
   const namedWith = (ids) => {
-    const id = failed && !isEnding(causes[0]) ? namedIn(causes[0].text).find((it) => ids.includes(it)) : undefined;
+    const id = named.find((it) => ids.includes(it));
     return id === undefined ? [] : withSameKey(id, causes[0].text);
   };
 
@@ -129,7 +131,7 @@ L.causes = (model, hooks) => {
     const restart = model.lives[crash.replica].downs.find(([, up]) => up > crash.time)?.[1] ?? Infinity;
     const lines = model.printed[crash.replica].filter((it) => it.time < restart).slice(-MOST);
     const quote = (causes[0].quote ?? []).map((text) => ({ text, error: true }));
-    const isWhole = quote.slice(-1).every((last) => lines.some((it) => last.text.startsWith(it.text)));
+    const isWhole = quote.slice(-1).every((last) => lines.some((it) => last.text.startsWith(it.text.replace(/…$/, ""))));
     const shown = isWhole || !quote.length ? lines : quote;
     return shown.length ? el("pre", { id: "last-words", class: "quote", tabindex: "0" }, shown.map((it) => el("span", { class: it.error ? "bad" : null }, `${L.legible(it.text)}\n`)))
       : el("p", { class: "soft" }, "Nothing.");
@@ -144,19 +146,22 @@ L.causes = (model, hooks) => {
     const types = Object.entries(results.messages_by_phase ?? {}).sort((a, b) => sum(b[1]) - sum(a[1]));
     const parts = [];
     const part = (title, content) => parts.push(el("details", {}, el("summary", {}, title), el("div", { class: "scroll" }, content)));
+    // The results list only the first of many requests.
+    const counted = (title, count, head, rows) => part(`${title}: ${count}`,
+      [count > rows.length ? el("p", { class: "soft" }, `The first ${rows.length} of ${count} are listed.`) : null, table(head, rows)]);
     if (types.length) {
       part("Messages by type and phase", table(["type", ...PHASES, "all"], types.map(([kind, phases]) => [kind,
         ...PHASES.map((phase) => String(phases[phase] ?? 0)), String(sum(phases))])));
     }
     const answers = results.duplicate_answers ?? [];
     if (answers.length) {
-      part(`Answered twice: ${results.metrics?.duplicates ?? answers.length}`, table(["request", "first by", "at", "again by", "at", "MID"],
-        answers.map((it) => [request(it.request), it.first_by, L.seconds(it.first_s * 1e9), it.by, link(it.time_s * 1e9, L.seconds(it.time_s * 1e9)), it.MID])));
+      counted("Answered twice", results.metrics?.duplicates ?? answers.length, ["request", "first by", "at", "again by", "at", "MID"],
+        answers.map((it) => [request(it.request), it.first_by, L.seconds(it.first_s * 1e9), it.by, link(it.time_s * 1e9, L.seconds(it.time_s * 1e9)), it.MID]));
     }
     const never = results.unanswered_attempts ?? [];
     if (never.length) {
-      part(`Never answered: ${results.unanswered ?? never.length}`, table(["request", "", "asked", "last seen", "MID"],
-        never.map((it) => [request(it.request), it.op, link(it.time_s * 1e9, L.seconds(it.time_s * 1e9)), it.last_seen, it.MID])));
+      counted("Never answered", results.unanswered ?? never.length, ["request", "", "asked", "last seen", "MID"],
+        never.map((it) => [request(it.request), it.op, link(it.time_s * 1e9, L.seconds(it.time_s * 1e9)), it.last_seen, it.MID]));
     }
     return parts;
   };
@@ -179,16 +184,16 @@ L.causes = (model, hooks) => {
     const { output } = model;
     const MOST = 300;
     const lines = numbers.slice(0, MOST).map((line) => ({ line, time: output.time[line], text: output.text[line], error: output.stderr[line] === 1 }));
-    return [list(lines, true), numbers.length > MOST ? el("p", {}, `and ${numbers.length - MOST} more`) : null];
+    return [list(lines, true), L.more("p", numbers.length - MOST)];
   };
 
   const bandTitle = (band) => `${band.count} × ${data.kinds[band.kind]} ${model.name(band.from)} → ${model.name(band.to)}`;
   const bandFacts = (band) => [
     ["first", hooks.messageLink(band.first, L.seconds(band.begin, 1))],
     ["last", hooks.messageLink(band.last, L.seconds(model.messages.sent[band.last], 1))],
-    ["fate", FATE_TEXTS[band.fate]],
+    ["fate", model.fateText(band.first)],
     ["the others", "are in the trace only"],
   ];
   const clamp = (time) => Math.min(Math.max(time, 0), end);
-  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, namedWith, began, when, stop, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
+  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, named, namedWith, began, when, stop, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
 };

@@ -187,7 +187,8 @@ L.code = (model, hooks) => {
     if (caught.length) {
       parts.push(el("h3", {}, "Exceptions that it caught"), el("ul", { class: "items" }, caught.map((it) => el("li", {},
         `${it.text}, ${it.count > 1 ? `${it.count} times, last ` : ""}at ${L.seconds(it.time)}, `,
-        el("button", { class: "link", onclick: () => showStacks([...stacksOf(moment), ["raised at", it.stack]], true) }, source.name(placesOf(it.stack)[0]))))));
+        el("button", { class: "link", onclick: () => showStacks([...stacksOf(moment), ["raised at", it.stack]], true) }, source.name(placesOf(it.stack)[0])))),
+      L.more("li", code.replicas[replica].exceptions_left_out)));
     }
     state.replaceChildren(el("div", {}, parts));
     state.scrollTop = 0;
@@ -218,7 +219,7 @@ L.code = (model, hooks) => {
     const { rows, isQuiet } = variables.at(replica, point, since);
     const changed = isQuiet ? [] : rows.filter((row) => row.isChanged);
     return changed.length ? el("ul", { class: "items recent" }, changed.slice(0, MOST).map((row) => el("li", {}, `● ${variables.summary(row)}`)),
-      changed.length > MOST ? el("li", { class: "soft" }, `and ${changed.length - MOST} more`) : null) : null;
+      L.more("li", changed.length - MOST)) : null;
   };
   // Returns what changed in the receiver of a message until its next read; `null` if that was not watched.
   const effectsOf = (n) => {

@@ -1,6 +1,6 @@
 // The index of a suite's pages. Lists each test with its verdict and its grades, and links to its page.
 (() => {
-  const data = JSON.parse(document.getElementById("data").textContent);
+  const data = L.readData();
   const { el, plural } = L;
   const { tests } = data;
   const keys = Object.keys(L.METRICS);

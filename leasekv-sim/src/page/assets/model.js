@@ -15,6 +15,9 @@ L.model = (data) => {
   const number = new Map(data.parties.map((id, index) => [id, index]));
   const isReplica = (party) => party >= 0 && party < replicas;
   const name = (party) => (party < 0 ? "nobody" : data.parties[party]);
+  // A request has no receiver if all replicas are dead.
+  const fateText = (n) => (messages.to[n] < 0 && FATES[messages.fate[n]] === "not ready"
+    ? "no replica was alive to receive it" : FATE_TEXTS[messages.fate[n]]);
   // Returns the lane of a replica or client. All clients share lane 0.
   const lane = (party) => (isReplica(party) ? party + 1 : 0);
 
@@ -58,6 +61,8 @@ L.model = (data) => {
     if (isReplica(states.replica[index])) byReplica[states.replica[index]].push(index);
   });
   const toldAnything = states.time.length > 0;
+  // A replica may report its role as "Leader" or "LEADER".
+  states.change.forEach((change) => { if (change.role) change.role = change.role.toLowerCase(); });
   const nothing = () => ({
     role: "follower", term: 0, vote: "FFFF", leader: "FFFF", commit: 0, lease_until_ns: 0,
     waiting: 0, owed: 0, log: [],
@@ -199,7 +204,7 @@ L.model = (data) => {
   const requests = new Map();
   attempts.mid.forEach((_, attempt) => {
     const id = attempts.request[attempt];
-    if (!requests.has(id)) requests.set(id, { id, attempts: [], made: Infinity, done: null });
+    if (!requests.has(id)) requests.set(id, { id, attempts: [], made: Infinity, done: null, answer: null });
     const request = requests.get(id);
     request.attempts.push(attempt);
     request.made = Math.min(request.made, messages.sent[attempts.message[attempt]]);
@@ -211,8 +216,15 @@ L.model = (data) => {
     if (!answers.has(attempt)) answers.set(attempt, []);
     answers.get(attempt).push(n);
     const request = requests.get(attempts.request[attempt]);
-    if (messages.effect[n] === 0 || messages.effect[n] === 3) request.done = messages.end[n];
+    if (messages.effect[n] === 0 || messages.effect[n] === 3) Object.assign(request, { done: messages.end[n], answer: n });
   }
+  // Describes the value in the `ok` for a get. Undefined for any other answer, and for a datagram that was too long for
+  // the page, which is a text. The trace leaves out a `value` that is no string.
+  const returned = (n) => {
+    const datagram = messages.data[n];
+    if (data.kinds[messages.kind[n]] !== "ok" || attempts.put[messages.attempt[n]] || typeof datagram !== "object") return undefined;
+    return typeof datagram?.value === "string" ? L.inQuotes(datagram.value) : L.legible(L.asText(datagram?.value) ?? "no string");
+  };
   const relatedOf = new Map();
   for (const [n, list] of Object.entries(messages.related)) {
     for (const attempt of list) {
@@ -266,7 +278,7 @@ L.model = (data) => {
     // The travel time is shown only in virtual time. With real processes, the simulator knows when it forwarded a
     // message, but not when the message was sent or received.
     const arrived = (n) => {
-      if (messages.fate[n] !== 0) return `: ${FATE_TEXTS[messages.fate[n]]}`;
+      if (messages.fate[n] !== 0) return `: ${fateText(n)}`;
       return data.start.options?.virtual ? `, arrives after ${L.duration(messages.end[n] - messages.sent[n])}` : "";
     };
     step(messages.sent[request],
@@ -314,10 +326,12 @@ L.model = (data) => {
       }
     }
     for (const n of answers.get(attempt) ?? []) {
-      const effect = messages.effect[n] > 0 && messages.effect[n] !== 1
-        ? ` (${EFFECTS[messages.effect[n]]})` : "";
+      const missed = messages.effect[n] === 3 && missedPut(n, events.find((it) => it.answer === n)?.violation.text ?? "");
+      const right = missed ? `: put #${missed.id} wrote ${L.inQuotes(attempts.value[missed.attempts[0]])}` : "";
+      const effect = messages.effect[n] > 1 ? ` (${EFFECTS[messages.effect[n]]}${right})` : "";
+      const value = returned(n) ? ` → ${returned(n)}` : "";
       step(messages.sent[n],
-        `${name(messages.from[n])} answers ${name(messages.to[n])}: ${data.kinds[messages.kind[n]]}${effect}${arrived(n)}`,
+        `${name(messages.from[n])} answers ${name(messages.to[n])}: ${data.kinds[messages.kind[n]]}${value}${effect}${arrived(n)}`,
         { kind: "answer", message: n });
     }
     return steps;
@@ -484,14 +498,21 @@ L.model = (data) => {
       to = Math.max(to, operation.returned_ns ?? violation.time_ns);
     }
     for (const mid of mids) from = Math.min(from, messages.sent[attempts.message[byMid.get(mid)]]);
+    // `about` has the requests that name the violation. Of a history, these are its gets.
+    const asked = violation.kind === "incorrect" ? mids.map((mid) => byMid.get(mid)) : [];
+    const about = [...operations.filter((it) => it.op === "get"),
+      ...asked.map((it) => ({ op: attempts.put[it] ? "put" : "get", request: attempts.request[it], key: attempts.key[it] }))];
+    const subject = about.length ? `${about.map((it) => `${it.op} #${it.request}`).join(", ")}, key ${L.legible(about[0].key)}` : "";
+    // The subject comes first, because a button cuts a long text.
+    const text = [subject, answer === undefined ? violation.name : "wrong value"].filter(Boolean).join(": ");
     events.push({
-      kind: "violation", time: violation.time_ns, from, to, text: violation.name, violation, index, mids, answer, missed,
+      kind: "violation", time: violation.time_ns, from, to, text, violation, index, mids, answer, missed, about, subject,
     });
   });
   events.sort((a, b) => a.time - b.time);
 
   return {
-    data, messages, attempts, states, replicas, end, count, number, isReplica, name, lane, finish, usual,
+    data, messages, attempts, states, replicas, end, count, number, isReplica, name, fateText, returned, lane, finish, usual,
     order, visible, during, stateAt, voters, messagesOfElection, toldAnything, lives, splits, cuts, roles, leases, commits, reigns, leaderColour,
     bands, output, printed, unprinted, messageGaps, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
     requests, standstills, answers, follow, find, effectsOf, events, byMid, firstAtLeast, times, byReplica,

@@ -1,6 +1,6 @@
 // The entry point of a run's page. Builds everything around the diagram: filters, details and keyboard shortcuts.
 (() => {
-  const data = JSON.parse(document.getElementById("data").textContent);
+  const data = L.readData();
   const model = L.model(data);
   const { messages, attempts, end } = model;
   const { el, plural } = L;
@@ -152,7 +152,7 @@
     fill(summary(n), code.ofMessage(n),
       rows([
         ["sent", L.seconds(messages.sent[n], 1)],
-        ["fate", messages.fate[n] === 0 ? `arrived ${L.seconds(messages.end[n], 1)}, after ${took}` : FATE_TEXTS[messages.fate[n]]],
+        ["fate", messages.fate[n] === 0 ? `arrived ${L.seconds(messages.end[n], 1)}, after ${took}` : model.fateText(n)],
         messages.effect[n] >= 0 && ["client", EFFECTS[messages.effect[n]]],
         copy !== undefined && ["copy of", copy < model.count ? messageLink(copy, `message ${copy}`) : `message ${copy}`],
         ["number", String(model.numberOf(n))],
@@ -167,10 +167,11 @@
           ...effects.states.map((index) => changeText(messages.to[n], index)),
         ] : code.effectsOf(n) ?? el("p", { class: "soft" }, effects.known ? "Nothing that can be seen from outside."
           : "Unknown: this replica does not report its state, or nothing changed."),
-        sentThen.length ? el("p", {}, "It then sent: ", sentThen.slice(0, 12).flatMap((other) => [messageLink(other, summary(other)), "; "])) : null,
+        sentThen.length ? el("p", {}, "It then sent: ", sentThen.slice(0, 12).flatMap((other) => [messageLink(other, summary(other)), "; "]),
+          L.more("span", sentThen.length - 12)) : null,
       ] : null,
       el("h3", {}, "Datagram"), json(messages.data[n]));
-    say(`Message ${n}: ${summary(n)}, ${FATE_TEXTS[messages.fate[n]]}`);
+    say(`Message ${n}: ${summary(n)}, ${model.fateText(n)}`);
   }
   function showBand(band) {
     selection.mark(null);
@@ -188,8 +189,16 @@
     : ["No replica has reported its state. The bench sets LEASEKV_STATE only if it plays a run for a report or a trace: ",
       el("code", {}, `${data.start.command} --report report.html`)]);
 
+  // While no message or replica is selected, the source shows the failure, if the run has one.
+  const crashTime = () => (words.crash.isHang ? code.endOf(words.crash.replica)?.time : null) ?? words.crash.time;
+  function showFailingLine() {
+    if (words.crash) code.ofLane(words.crash.replica, crashTime());
+    else if (words.stop) code.ofStep(words.stop.replica, words.stop.time, words.stop.excerpt);
+    else code.clear();
+  }
+
   function showViolation(event) {
-    code.clear();
+    showFailingLine();
     fill(event.text, rows([["at", L.seconds(event.time, 1)], ...violations.facts(event)]), el("p", { class: "why soft" }, L.legible(event.violation.text)));
   }
 
@@ -231,13 +240,14 @@
         ["vote", told.vote === "FFFF" ? "none" : told.vote],
         ...voterRows(replica, told, time),
         ["leader", told.leader === "FFFF" ? "unknown" : told.leader],
-        ["log", `${plural(told.log.length, "entry", "entries")}, ${uncommitted} not known as committed`],
-        ["commit", String(told.commit)], ["lease", lease],
-        ["queue", `${plural(told.waiting, "request waits", "requests wait")} outside of the log, `
-          + `${plural(told.owed, "put")} that it added to the log ${told.owed === 1 ? "is" : "are"} not applied yet`],
+        ...model.states.thinned ? [["log", "is in the trace only"]] : [
+          ["log", `${plural(told.log.length, "entry", "entries")}, ${uncommitted} not known as committed`],
+          ["commit", String(told.commit)], ["lease", lease],
+          ["queue", `${plural(told.waiting, "request waits", "requests wait")} outside of the log, `
+            + `${plural(told.owed, "put")} that it added to the log ${told.owed === 1 ? "is" : "are"} not applied yet`]],
       ]),
       code.ofLane(replica, time),
-      el("h3", {}, "Log tail"),
+      model.states.thinned ? null : el("h3", {}, "Log tail"),
       el("table", { class: "logs" }, el("tbody", {}, tail.map((entry, offset) => {
         const index = told.log.length - tail.length + offset + 1;
         const attempt = model.byMid.get(entry[3]);
@@ -293,11 +303,13 @@
     const isSingle = requests.length === 1;
     const operation = (attempt) => (attempts.put[attempt] ? "put" : "get");
     const took = (request) => (request.done === null ? "not completed" : L.duration(request.done - request.made));
+    const returned = ({ answer }) => (answer === null ? undefined : model.returned(answer));
     const facts = ([first]) => rows([
       ["client", model.name(attempts.client[first])],
       ["operation", operation(first)],
       ["key", attempts.key[first]],
       attempts.put[first] && ["value", attempts.value[first]],
+      returned(requests[0]) && ["returned", returned(requests[0])],
       ["attempts", `${list.length}: `, list.slice(0, 6).map((a) => `${attempts.mid[a]} `), list.length > 6 ? "…" : null],
       ["took", took(requests[0])],
     ]);
@@ -305,7 +317,8 @@
       const [first] = request.attempts;
       return el("li", {}, el("button", { class: "link", onclick: () => followAttempts(request.attempts, { only: state.followed.only }) }, `#${request.id}`),
         ` ${operation(first)} by ${model.name(attempts.client[first])} at ${L.seconds(request.made)}: ${took(request)}`,
-        el("div", { class: "value soft" }, attempts.key[first], attempts.put[first] ? ` = ${attempts.value[first]}` : null));
+        el("div", { class: "value soft" }, attempts.key[first], attempts.put[first] ? ` = ${attempts.value[first]}` : null,
+          returned(request) && ` → ${returned(request)}`));
     };
     const stepItem = (s, at) => {
       const text = isSingle || s.request === undefined ? s.text : `#${s.request} ${s.text}`;
@@ -313,7 +326,7 @@
         s.message === undefined && s.replica === undefined ? el("span", {}, text) : el("button", { class: "link", onclick: () => showStep(s) }, text));
     };
     const more = (all, most, thing) => (all.length > most ? el("p", {}, `and ${plural(all.length - most, `more ${thing}`)}`) : null);
-    code.clear();
+    showFailingLine();
     fill(title, isSingle ? facts(list) : el("ul", { class: "requests" }, requests.slice(0, MOST_REQUESTS).map(requestItem)),
       more(requests, MOST_REQUESTS, "request"),
       el("ol", { class: "steps" }, steps.slice(0, MOST_STEPS).map(stepItem)), more(steps, MOST_STEPS, "step"));
@@ -338,7 +351,7 @@
   }
 
   function showOverview(event) {
-    code.clear();
+    showFailingLine();
     fill(event ? event.text : "Details",
       event ? rows([["at", L.seconds(event.time, 1)], ["shown", `${L.seconds(event.from, 1)} – ${L.seconds(event.to, 1)}`]]) : null,
       el("p", { class: "soft" }, "Choose a message or a place on a lane in the diagram, or follow a request."),
@@ -366,7 +379,7 @@
     if (n !== null && event) {
       const text = typeof messages.data[n] === "string" ? messages.data[n] : L.asText(messages.data[n]);
       const changed = model.effectsOf(n).states.flatMap((index) => Object.keys(model.states.change[index]));
-      const took = messages.fate[n] === 0 ? L.duration(messages.end[n] - messages.sent[n]) : FATE_TEXTS[messages.fate[n]];
+      const took = messages.fate[n] === 0 ? L.duration(messages.end[n] - messages.sent[n]) : model.fateText(n);
       tip.replaceChildren(el("b", {}, summary(n)), ` · ${L.seconds(messages.sent[n], 1)} · ${took}`,
         changed.length ? ` · changes ${[...new Set(changed)].map((key) => key.replace("_until_ns", "")).join(", ")} of ${model.name(messages.to[n])}` : "",
         el("br"), el("code", {}, text.length > 420 ? `${text.slice(0, 420)}…` : text));
@@ -525,6 +538,9 @@
   // disagree about who leads, every answer to a client can look like a change of leader.
   const MOST_EVENTS = 200;
   const others = model.events.filter((event) => event.kind !== "violation");
+  const listed = [...distinct.slice(0, MOST_EVENTS), ...others.slice(0, MOST_EVENTS)];
+  // The run records only its first incorrect answers, and counts the rest.
+  const unrecorded = Math.max((data.end.results?.incorrect ?? 0) - violationEvents.filter((it) => it.violation.kind === "incorrect").length, 0);
   const zoomButtons = [["−", "Zoom out", () => diagram.zoom(2)], ["+", "Zoom in", () => diagram.zoom(0.5)],
     ["All", "Show the whole run", () => diagram.setView(0, end)]].map(([text, label, act]) => el(
     "button", { "aria-label": label, title: label, onclick: act }, text));
@@ -544,8 +560,8 @@
       words.crash && crashSection(words.crash),
       untold.slice(0, 1).map(violations.section),
       el("section", { "aria-label": "overview" }, overviewCanvas),
-      el("nav", { class: "events", "aria-label": "faults, elections and violations" }, [...distinct.slice(0, MOST_EVENTS), ...others.slice(0, MOST_EVENTS)].map(eventButton),
-        others.length > MOST_EVENTS ? el("span", { class: "soft" }, `and ${others.length - MOST_EVENTS} more`) : null),
+      el("nav", { class: "events", "aria-label": "faults, elections and violations" }, listed.map(eventButton),
+        L.more("span", distinct.length + others.length + unrecorded - listed.length)),
       el("section", { class: "main" },
         el("div", { class: "stage" },
           el("div", { class: "row tools" }, zoomButtons, where, el("span", { class: "spring" }), followForm),
@@ -560,7 +576,7 @@
         panel),
       code.section,
       untold.slice(1).map(violations.section),
-      told.length ? violations.appendix(told) : null,
+      told.length ? violations.appendix(told, words.named) : null,
       el("section", { class: "plots", "aria-label": "plots" },
         el("figure", {}, el("figcaption", {}, "Latency of each answer, by the time of its request; ▲ never answered"),
           latencyCanvas, legend([["ok"], ["redirect", "diamond"], ["fail", "cross"]]), latencyTable()),
@@ -615,7 +631,9 @@
     if (state.selected === null) return;
     const own = messages.attempt[state.selected];
     const related = own >= 0 ? [own] : messages.related[state.selected] ?? [];
-    if (related.length) followAttempts(requestOf(related[0]).attempts);
+    // An append may carry several requests. One that is followed stays so.
+    const attempt = related.find((it) => state.followed?.attempts.includes(it)) ?? related[0];
+    if (attempt !== undefined) followAttempts(requestOf(attempt).attempts, { only: state.followed?.only });
   };
   const next = (by) => {
     const n = diagram.neighbour(by);
@@ -647,7 +665,7 @@
   const hasFailed = data.end.complete && !data.end.passed && !data.end.results?.excused;
   if (words.crash && !first) {
     showAround(words.clamp(words.crash.time));
-    showLane(words.crash.replica, (words.crash.isHang ? code.endOf(words.crash.replica)?.time : null) ?? words.crash.time);
+    showLane(words.crash.replica, crashTime());
   } else if (first && when === undefined && wrongRead?.event !== first) {
     diagram.fit(first.from, first.to);
     if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), { bring: false });
@@ -671,7 +689,6 @@
   } else {
     diagram.setView(0, end);
   }
-  if (words.stop && !words.crash) code.ofStep(words.stop.replica, words.stop.time, words.stop.excerpt);
   const lastWords = document.getElementById("last-words");
   if (lastWords) lastWords.scrollTop = lastWords.scrollHeight;
   // Exposes the internals to tests and to the browser's console.

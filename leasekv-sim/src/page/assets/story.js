@@ -37,6 +37,8 @@ L.story = (model, plots, told, hooks) => {
         ` ${open ? "on" : `to ${L.seconds(to, 3e10)}`}: no put was acknowledged`,
         kills.flatMap((kill) => [`; it began before leader ${kill.replica} was killed at `, goToKill(kill)])));
     });
+    const shorter = model.standstills.length - stalls.length;
+    if (shorter) lines.push(el("li", { class: "standstill" }, `and ${plural(shorter, "shorter standstill")}`));
     plots.outages.filter(({ kill }) => !stalls.some((it) => it.kills.includes(kill))).forEach(({ kill, lasted, open }) => {
       lines.push(el("li", {}, `Leader ${kill.replica} killed at `, goToKill(kill), open
         ? ": no put was acknowledged any more" : `: the next put was acknowledged ${L.duration(lasted)} later`));
@@ -62,6 +64,9 @@ L.story = (model, plots, told, hooks) => {
     const gaps = model.messageGaps.map(([from, to], at) => `${at ? " and" : ", including all"} from ${L.seconds(from)} to ${L.seconds(to)}`);
     if (data.end.left_out) lines.push(el("li", { class: "bad" }, `Beyond the trace's limit: ${plural(data.end.left_out, "message")}`, gaps));
     if (!lines.length) lines.push(el("li", { class: "good" }, "Nothing went wrong: every request was completed within 50 ms."));
+    const missing = model.bands.reduce((rest, band) => rest - (band.count - 2), model.total - model.count);
+    if (missing > 0) lines.push(el("li", {}, `Only in the trace: the last ${plural(missing, "message")}`));
+    if (model.states.thinned) lines.push(el("li", {}, "Only in the trace: the replicas' logs, commits, leases and queues"));
     return lines;
   };
   // Each warning is a reason why the run ended early.

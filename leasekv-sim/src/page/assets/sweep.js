@@ -1,7 +1,7 @@
 // The page for a sweep (runs with many seeds). Shows each metric's distribution with the tier thresholds. Lists the
 // worst seeds and the failed runs, each with a command that reproduces it.
 (() => {
-  const data = JSON.parse(document.getElementById("data").textContent);
+  const data = L.readData();
   const { el, plural } = L;
   const SVG = "http://www.w3.org/2000/svg";
   const svg = (name, attributes, ...children) => {

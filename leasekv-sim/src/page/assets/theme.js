@@ -89,6 +89,26 @@ L.theme = (() => {
   };
 })();
 
+// Parses the page's data. JavaScript rounds integers above 2^53, such as a seed or a clock's reading in a message. Each
+// of them becomes an object that computes like the rounded number, but is written with its exact digits.
+L.readData = () => {
+  const text = document.getElementById("data").textContent;
+  // Equal integers share their object, so that `===` compares them.
+  const known = new Map();
+  const exact = (_, value, { source }) => {
+    if (typeof value !== "number" || Number.isSafeInteger(value) || !/^-?\d+$/.test(source)) return value;
+    if (!known.has(source)) known.set(source, { valueOf: () => value, toString: () => source, toJSON: () => JSON.rawJSON(source) });
+    return known.get(source);
+  };
+  try {
+    // A reviver is slow, so it is used only if there may be such an integer.
+    return JSON.parse(text, /[^\d."]\d{16}/.test(text) ? exact : undefined);
+  } catch {
+    // A replica's message may be nested too deeply for a reviver.
+    return JSON.parse(text);
+  }
+};
+
 // Creates a DOM element, for example `L.el("button", { class: "x", onclick: f }, "text", child)`.
 L.el = (name, attributes = {}, ...children) => {
   const element = document.createElement(name);
@@ -112,7 +132,12 @@ L.legible = (text) => String(text).replace(/(?![\t\n]|\p{Join_Control})[\p{Cc}\p
 L.quoted = (text, plain = (part) => part) => L.legible(text).split(/(`[^`]*`)/)
   .map((part, index) => (index % 2 ? L.el("code", {}, part.slice(1, -1)) : plain(part)));
 
+L.inQuotes = (value) => `“${L.legible(value)}”`;
+
 L.plural = (count, one, many = `${one}s`) => `${count} ${count === 1 ? one : many}`;
+
+// Returns an element that says how many items a list leaves out, or `null` if it leaves out none.
+L.more = (name, count) => (count > 0 ? L.el(name, { class: "soft" }, `and ${count} more`) : null);
 
 // Formats nanoseconds as seconds. The shorter the displayed `span`, the more decimals.
 L.seconds = (time, span = 1e9) => {

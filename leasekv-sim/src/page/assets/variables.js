@@ -169,7 +169,7 @@ L.variables = (all, hooks) => {
       } }, `and ${plural(hidden, "earlier change")}`);
       const rest = hidden ? more : row.variable.is_cut ? "earlier changes are not on this page" : null;
       history.replaceChildren(el("td", { colspan: "3" }, el("ul", { class: "items" },
-        changes.slice(hidden, row.count).reverse().map((change) => el("li", {}, changeLinks(replica, change), " ", editText(change[3]))),
+        changes.slice(hidden, row.count).reverse().map((change) => el("li", {}, changeLinks(replica, change), ": ", el("b", {}, editText(change[3])))),
         rest && el("li", { class: "soft" }, rest))));
     };
     const toggle = el("button", { class: "link", "aria-expanded": "false", title: "Earlier changes", onclick: () => {

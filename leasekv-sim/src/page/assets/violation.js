@@ -7,8 +7,7 @@ L.violations = (model, hooks) => {
   const short = (text, length = 12) => (text.length > length ? `${text.slice(0, length)}…` : text);
   const requestLink = (id, ids = [id]) => (model.requests.has(id)
     ? L.el("button", { class: "link request", onclick: () => hooks.followRequests(ids) }, `#${id}`) : `#${id}`);
-  const quoted = (value) => `“${L.legible(value)}”`;
-  const describe = ({ op, value }) => `${op} ${op === "put" ? "" : "→ "}${quoted(value)}`;
+  const describe = ({ op, value }) => `${op} ${op === "put" ? "" : "→ "}${L.inQuotes(value)}`;
 
   // Returns the rows for the details: the requests that a violation is about, and the values of a wrong answer.
   const facts = ({ violation, mids, answer, missed }) => {
@@ -25,11 +24,9 @@ L.violations = (model, hooks) => {
       ["request", `${attempts.put[it] ? "put" : "get"} `, requestLink(attempts.request[it], ids), ` of client ${model.name(attempts.client[it])}`],
       ["key", value(attempts.key[it])]]);
     if (answer === undefined) return rows;
-    // A datagram that was too long for the page is a text. The trace leaves out a `value` that is no string.
-    const datagram = messages.data[answer];
-    const returned = typeof datagram?.value === "string" ? quoted(datagram.value) : L.legible(L.asText(datagram?.value) ?? "no string");
-    return [...rows, ["answered by", model.name(messages.from[answer])], typeof datagram === "object" && ["returned", value(returned)],
-      missed && ["right value", value(quoted(attempts.value[missed.attempts[0]])), " of put ", requestLink(missed.id, ids)]];
+    const returned = model.returned(answer);
+    return [...rows, ["answered by", model.name(messages.from[answer])], returned && ["returned", value(returned)],
+      missed && ["right value", value(L.inQuotes(attempts.value[missed.attempts[0]])), " of put ", requestLink(missed.id, ids)]];
   };
 
   // Operations as bars on a common axis, and as a table.
@@ -149,17 +146,26 @@ L.violations = (model, hooks) => {
   };
 
   // Shows the violations that the causes have stated: only the proof of a history, and a closed list of the others.
-  const appendix = (events) => {
+  // `named` has the requests that the first cause names.
+  const appendix = (events, named) => {
     const MOST = 200;
     const moment = (event) => L.el("button", { class: "link", onclick: () => hooks.goTo(event) }, L.seconds(event.time, 1));
     const proofs = events.filter((event) => event.violation.operations?.length);
     const others = events.filter((event) => !proofs.includes(event));
+    // The run describes only its first incorrect answers, and counts the rest.
+    const count = Math.max(others.length, others.length && (data.end.results?.incorrect ?? 0));
+    // The check for linearizability stops at one key, which need not be that of the first wrong value.
+    const gets = named.filter((id) => !model.attempts.put[model.requests.get(id).attempts[0]]);
+    const isAboutOthers = ({ about }) => gets.length > 0 && !about.some((it) => gets.includes(it.request));
+    const subject = (event) => (event.subject ? `: ${event.subject}` : null);
     return L.el("section", { id: "proofs", "aria-label": "violations" },
       proofs.map((event) => L.el("figure", {},
-        L.el("figcaption", {}, "The operations that are not linearizable, at ", moment(event)), operations(event.violation))),
-      others.length ? L.el("details", {}, L.el("summary", {}, `Incorrect answers and messages: ${others.length}`),
-        L.el("ul", {}, others.slice(0, MOST).map((event) => L.el("li", {}, moment(event), ` ${event.violation.text}`)),
-          others.length > MOST ? L.el("li", {}, `and ${others.length - MOST} more`) : null)) : null);
+        L.el("figcaption", {}, "The operations that are not linearizable, at ", moment(event), subject(event)),
+        isAboutOthers(event) ? L.el("p", {}, "The first cause names another get: ", requestLink(gets[0]), ".") : null,
+        operations(event.violation))),
+      others.length ? L.el("details", {}, L.el("summary", {}, `Incorrect answers and messages: ${count}`),
+        L.el("ul", {}, others.slice(0, MOST).map((event) => L.el("li", {}, moment(event), subject(event), `: ${event.violation.text}`)),
+          L.more("li", count - Math.min(others.length, MOST)))) : null);
   };
 
   return { facts, section, appendix };
