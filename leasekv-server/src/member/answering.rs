@@ -76,10 +76,6 @@ impl ApplyHooks for Answering<'_> {
     /// bytes at the start of `writes` it has handled. That is 0 if another member proposed the entry, or if the
     /// requests already ran in a trial.
     fn run_direct_requests<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
-        // The entry's timestamp may have expired a list or sorted set whose elements blocked pops, such as `BLPOP`,
-        // were about to take. Time out those pops before running the requests. Otherwise a pop that only begins to wait
-        // in this entry could be timed out with them.
-        self.clients.note_expired(keyspace);
         let Some(proposal) = self.proposal.as_ref().filter(|proposal| proposal.tried.is_none()) else {
             return 0;
         };
@@ -148,7 +144,6 @@ impl ApplyHooks for Answering<'_> {
             None => {}
         }
         self.clients.note_entry(keyspace);
-        self.clients.note_expired(keyspace);
         self.readers.empty_checks = 0;
         self.readers.serve(self.clients, keyspace);
     }

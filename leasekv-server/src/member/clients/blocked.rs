@@ -88,7 +88,7 @@
 //! | `Queued` | ends | its stream or consumer group is gone | `take_ready` |
 //! | `Queued` | ends | its timeout ends | `take_timed_out` |
 //! | under way | `Arrived` | it is paused, refused or redirected instead of running | `note_not_run` |
-//! | any | ends | its client disconnects or loses permission, or its element expires | `cancel` |
+//! | any | ends | its client disconnects or loses permission | `cancel` |
 //!
 //! `Arrived` is the state of every waiter that is in no queue and has no element reserved. That covers three cases:
 //!
@@ -107,7 +107,7 @@ use super::request::{ConnectionId, Packed, Submitted};
 use super::waiters::{Position, Queue, State, Supply, Waiter, Waiters};
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::streams::reading::XreadArgs;
-use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, Scope, group_id, has_destination};
+use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, Scope, has_destination};
 use crate::redis::reply::Shape;
 use crate::redis::{Error, Group, Keyspace, Spec, unpack};
 use leasekv::consensus::{Index, Time};
@@ -678,14 +678,6 @@ impl Blocked {
     fn is_logged(&self, position: Position) -> bool {
         let state = self.waiters[position].state;
         matches!(state, State::Running { admission_epoch: Some(epoch) } if epoch < self.log_epoch)
-    }
-
-    /// The connections of the oldest `count` pops, queued or woken, that wait for a value of type `kind` at `key`.
-    pub(super) fn oldest_pops(&self, key: KeyId, kind: Group, count: usize) -> Vec<ConnectionId> {
-        let queue = Queue { kind, consumer_group: group_id(b""), pops: true, min_idle_ms: None };
-        let woken = self.waiters.reserving(key, queue).filter(|position| self.waiters[*position].state == State::Woken);
-        let oldest = BTreeSet::from_iter(self.waiters.queued(key, queue).take(count).chain(woken.take(count)));
-        oldest.into_iter().take(count).map(|position| self.waiters[position].request.connection).collect()
     }
 }
 

@@ -61,7 +61,6 @@ impl Scene {
         clock.upgrade_to(LATEST_VERSION);
         clock.advance_to(clock.ms() + ms);
         self.keyspace.set_clock(clock);
-        self.clients.note_expired(&mut self.keyspace);
         self.check();
     }
 
@@ -473,22 +472,20 @@ mod timeouts {
     }
 
     #[test]
-    fn each_element_that_expires_ends_one_wait_for_its_type_in_its_database() {
-        let lines =
-            ["blpop jobs 0", "#3 blpop jobs 0", "#3 bzpopmin jobs 0", "#3 bzpopmax jobs 0", "#3 bzpopmin jobs 0"];
-        let mut scene = Scene::with_blocked(&lines);
-        ["#3 zadd jobs 1 a 2 b", "#3 pexpire jobs 1"].into_iter().for_each(|line| scene.write(line));
-        scene.pass_ms(2);
-        assert_eq!(scene.turn(), ["3: null", "4: null"]);
-    }
-
-    #[test]
-    fn a_woken_pop_counts_among_those_whose_element_expires() {
-        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
-        ["rpush jobs a", "pexpire jobs 1"].into_iter().for_each(|line| scene.write(line));
-        assert_eq!(scene.wake(), [1]);
-        scene.pass_ms(2);
-        assert_eq!(scene.turn(), ["1: null"]);
+    fn a_pop_whose_element_expires_keeps_its_place_and_its_timeout() {
+        for is_woken in [false, true] {
+            let mut scene = Scene::with_blocked(&["blpop jobs 0", "blpop jobs 1"]);
+            ["rpush jobs a b", "pexpire jobs 1"].into_iter().for_each(|line| scene.write(line));
+            if is_woken {
+                assert_eq!(scene.wake(), [1, 2]);
+            }
+            scene.pass_ms(2);
+            assert_eq!(scene.turn(), NONE);
+            scene.write("rpush jobs c");
+            assert_eq!(scene.turn(), ["1: c"]);
+            scene.pass_ms(998);
+            assert_eq!(scene.turn(), ["2: null"]);
+        }
     }
 
     #[test]
@@ -511,15 +508,6 @@ mod timeouts {
         scene.block(1, "blpop jobs 0.1");
         scene.pass_ms(100);
         assert_eq!(scene.turn(), ["1: a"]);
-    }
-
-    #[test]
-    fn an_element_that_expires_ends_the_wait_of_the_oldest_pop() {
-        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
-        scene.write("rpush jobs a");
-        scene.write("pexpire jobs 1");
-        scene.pass_ms(2);
-        assert_eq!(scene.turn(), ["1: null"]);
     }
 
     #[test]

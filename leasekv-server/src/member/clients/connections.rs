@@ -509,15 +509,6 @@ impl Clients {
         self.blocked.note_changes(keyspace.changed_keys());
     }
 
-    /// Handles lists and sorted sets that have expired before blocked pops could take their elements. Redis would have
-    /// served those pops at the push, before the expiry. Here the elements are gone, so the oldest pops, one for each
-    /// element, get the null reply of a timeout. Their client libraries then send the request again.
-    pub(crate) fn note_expired(&mut self, keyspace: &mut Keyspace) {
-        for (key, kind, elements) in keyspace.take_expired_queues() {
-            self.blocked.oldest_pops(key, kind, elements).into_iter().for_each(|connection| self.unblock(connection));
-        }
-    }
-
     /// Handles a snapshot that has replaced all keys: invalidates all client caches, and marks all keys as changed for
     /// the blocked requests. The snapshot does not show whether the served pops have committed, so their connections
     /// are closed.

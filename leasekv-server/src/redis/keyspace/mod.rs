@@ -161,7 +161,6 @@ impl Keyspace {
             for items in keyspace.replicated.databases.all_mut() {
                 items.clock = clock;
                 items.activity.changed.clear();
-                items.activity.expired_queues.clear();
                 if version.has_keys_before_fields() {
                     left -= items.clean_up_keys(left);
                     fields_left -= items.clean_up_fields(fields_left);

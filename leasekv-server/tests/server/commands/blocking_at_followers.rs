@@ -46,14 +46,22 @@ fn reply(client: &mut Client) -> String {
 }
 
 #[test]
-fn an_element_that_expires_at_once_is_served_at_the_leader_and_ends_the_wait_at_a_follower() {
+fn an_element_that_expires_at_once_is_served_at_the_leader_and_a_pop_at_a_follower_waits_on() {
     let cluster = Cluster::with_slow_syncs(3, &[STANDALONE], 20);
     let (leader, mut writer) = (cluster.leader(), cluster.leader_client());
-    let unlock = ["EVAL", "redis.call('LPUSH', 'k', 'x') redis.call('PEXPIRE', 'k', 1)", "0"];
-    for (position, expected) in [(leader, "k x"), ((leader + 1) % 3, "null")] {
-        let mut client = block(&cluster, position, "BLPOP k 0");
-        writer.submit(&unlock);
-        assert_eq!(reply(&mut client), expected);
+    for (pop, push, replies) in [
+        ("BLPOP k 0", "LPUSH k", ["k brief", "k later"]),
+        ("BLMOVE k done LEFT LEFT 600", "LPUSH k", ["brief", "later"]),
+        ("BZPOPMIN k 0", "ZADD k 1", ["k brief 1", "k later 1"]),
+    ] {
+        for (position, expected) in [leader, (leader + 1) % 3].into_iter().zip(replies) {
+            writer.submit_line("DEL k");
+            let mut client = block(&cluster, position, pop);
+            pipeline(&mut writer, &format!("MULTI; {push} brief; PEXPIRE k 1; EXEC"));
+            await_text("the key is gone", || writer.submit_line("TYPE k"), "none");
+            writer.submit_line(&format!("{push} later"));
+            assert_eq!(reply(&mut client), expected, "{pop}");
+        }
     }
 }
 

@@ -450,16 +450,6 @@ fn a_trial_sees_the_scripts_in_flight_and_leaves_this_members_cache() {
 }
 
 #[test]
-fn a_list_that_expires_in_a_trial_ends_no_wait() {
-    let mut keyspace = Keyspace::latest(1);
-    ["rpush jobs a b", "pexpire jobs 5"].into_iter().for_each(|line| _ = run(&mut keyspace, line));
-    assert_eq!(try_after(&mut keyspace, &[], &["llen jobs"]), ":0");
-    assert_eq!(keyspace.take_expired_queues().count(), 0);
-    keyspace.set_time(10);
-    assert_eq!(Vec::from_iter(keyspace.take_expired_queues().map(|(.., elements)| elements)), [2]);
-}
-
-#[test]
 fn a_read_counts_ttls_and_idle_times_up_to_its_own_moment() {
     let mut keyspace = Keyspace::latest(1);
     for line in ["set k v px 2000", "xadd s 1 f v", "xgroup create s g 0", "xreadgroup group g c streams s >"] {

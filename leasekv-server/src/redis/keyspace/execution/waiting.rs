@@ -139,14 +139,6 @@ impl Keyspace {
         self.replicated.databases.get(database).has_hash(hash)
     }
 
-    /// Takes the lists and sorted sets that have expired in the present log entry, each with the group of
-    /// its commands and the number of its elements.
-    pub(crate) fn take_expired_queues(&mut self) -> impl Iterator<Item = (KeyId, Group, usize)> {
-        self.replicated.databases.numbered_mut().flat_map(|(database, items)| {
-            items.activity.expired_queues.drain(..).map(move |(hash, group, len)| ((database, hash), group, len))
-        })
-    }
-
     /// Lets [`changed_keys`](Self::changed_keys) list only later changes.
     pub(crate) fn forget_changed_keys(&mut self) {
         self.replicated.databases.all_mut().for_each(|items| items.activity.changed.clear());

@@ -19,7 +19,6 @@ use crate::redis::errors::Error;
 use crate::redis::keyspace::observing::{Change, Changes};
 use crate::redis::keyspace::waiting::{GroupId, group_id};
 use crate::redis::script::budget::BYTES_PER_STEP;
-use crate::redis::specs::Group;
 use crate::redis::statistics::Counter;
 use crate::redis::types::{CollectionType, Hash, Size, Stored, Stream};
 use crate::rope::garbage::{self, Waste};
@@ -70,9 +69,6 @@ pub(in crate::redis::keyspace) struct Activity {
     pub(in crate::redis::keyspace) changed: Vec<Option<(u64, Option<GroupId>)>>,
     /// The consumer group that [`Items::edit_group`] is changing.
     group: Option<GroupId>,
-    /// The lists and sorted sets that have expired in the current log entry: the hash of each key, the group of its
-    /// commands, and the number of its elements.
-    pub(in crate::redis::keyspace) expired_queues: Vec<(u64, Group, usize)>,
     /// A running total of the work spent on examining elements. Used to enforce the work limit of Lua scripts.
     pub(in crate::redis::keyspace) visit_steps: AtomicUsize,
     /// How often an item has become smaller or was removed.

@@ -10,8 +10,7 @@ use super::Items;
 use crate::redis::keyspace::observing::Change;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::Item;
-use crate::redis::specs::Group;
-use crate::redis::types::{Hash, Kind, Stored};
+use crate::redis::types::{Hash, Stored};
 use crate::trie::{Position, Trie};
 
 /// How many entries of each old index to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
@@ -227,13 +226,7 @@ impl Items {
 
     /// Removes an item that is not alive.
     pub(super) fn remove_expired(&mut self, position: Position) {
-        let hash = position.hash();
         let item = self.remove(position).expect("the key is stored");
-        match item.collection().filter(|_| self.journals.is_empty()).map(|it| (it.kind(), it.row_count())) {
-            Some((Kind::List, len)) => self.activity.expired_queues.push((hash, Group::List, len)),
-            Some((Kind::SortedSet, len)) => self.activity.expired_queues.push((hash, Group::SortedSet, len)),
-            _ => {}
-        }
         match item.collection().filter(|_| item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)) {
             Some(hash) => {
                 self.note_expired_fields(item.key(), hash.row_count());
