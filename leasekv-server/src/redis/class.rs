@@ -8,7 +8,7 @@
 
 use super::database::split_prefix;
 use super::keyspace::commands::expiry::FarExpiry;
-use super::keyspace::commands::{bitmaps, field_ttls};
+use super::keyspace::commands::{bitmaps, field_ttls, scans};
 use super::op::Op;
 use super::table::{Kind, Spec};
 use super::transaction::commands;
@@ -67,6 +67,7 @@ impl Spec {
             // Only a trial can store the number of receivers with the token.
             Op::Publish | Op::Spublish => self.op == Op::Once,
             Op::Copy | Op::Keys | Op::Sort => true,
+            Op::Scan | Op::TableScan => scans::has_high_count(args),
             Op::Setbit | Op::Bitfield => bitmaps::padded_len(spec, args) > MAX_UNTRIED_PADDING,
             Op::Pfadd => args.len() > MAX_UNTRIED_WORDS,
             Op::Pfcount => args.len() > 2,
@@ -130,6 +131,10 @@ mod tests {
             ("bitfield k set u8 #4095 1 get u8 #4096", "#3 bitfield k incrby u8 #4096 1"),
             (&pfadd(1_022), &pfadd(1_023)),
             ("pfcount a", "pfcount a b"),
+            ("scan 0 count 10000", "scan 0 match * COUNT 10001"),
+            ("hscan k 0 count 10000", "hscan k 0 novalues count 10001"),
+            ("sscan k 0", "#3 sscan k 0 count 10001"),
+            ("zscan k 0", "zscan k 0 count 10001"),
             ("hgetex k fields 2 a b", "hgetex k fields 2 a a"),
             ("publish c text", "once t publish c text"),
             ("once t incr n", "#3 once t evalsha x 0"),

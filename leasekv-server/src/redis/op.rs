@@ -33,6 +33,8 @@ ops! {
         Lmove,
         /// SORT or SORT_RO.
         Sort,
+        /// HSCAN, SSCAN or ZSCAN.
+        TableScan,
         /// ZRANK or ZREVRANK.
         Zrank,
     }

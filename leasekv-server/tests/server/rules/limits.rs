@@ -114,3 +114,16 @@ fn the_time_limit_stops_reads_and_writes_on_each_way() {
         caller.expect(PLAIN, "EXISTS k", ":0");
     });
 }
+
+#[test]
+fn a_scan_takes_a_count_above_10_000_on_each_way() {
+    on_each_route(2, &[], |_, caller| {
+        let fill = "for\ti=1,10100\tdo\tredis.call('MSET',i,1)redis.call('SADD','s',i)redis.call('HSET','h',i,1)\
+                    redis.call('ZADD','z',1,i)end";
+        caller.expect(PLAIN, &format!("EVAL {fill} 0; SCARD s"), ":10100");
+        for (scan, way) in ["SCAN", "SSCAN s", "HSCAN h", "ZSCAN z"].iter().cycle().zip(READS) {
+            caller.expect(way, &format!("{scan} 0 MATCH none COUNT 1000000"), "*2 $1 0 *0");
+        }
+        caller.expect(PLAIN, "FLUSHDB", "+OK");
+    });
+}

@@ -1,6 +1,6 @@
 //! The commands that work on a whole database, such as KEYS, SCAN, DBSIZE and FLUSHDB.
 
-use super::arguments::next_value;
+use super::arguments::{is, next_value};
 use crate::redis::errors::Error;
 use crate::redis::glob::try_match;
 use crate::redis::keyspace::limits::{CommandResult, Work, push_checked, write_each};
@@ -11,8 +11,9 @@ use crate::redis::reply::Reply;
 
 /// In the log versions in which all members run scripts, KEYS is refused if the database has more keys than this.
 const MAX_KEYS: usize = 100_000;
-/// The maximum number of keys that one SCAN examines, even if its COUNT is higher.
-const MAX_SCANNED: i64 = 10_000;
+/// A scan with a higher COUNT is [expensive](crate::redis::class). In the log versions in which all members run scripts,
+/// its COUNT is lowered to this instead, because those scripts may have stored what they found.
+const MAX_CHEAP_COUNT: i64 = 10_000;
 const DEFAULT_SCANNED: i64 = 10;
 
 pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
@@ -58,8 +59,8 @@ fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> CommandResult {
 /// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
 pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let cursor = parse_cursor(items, args[1])?;
-    let scan = Scan::parse(&args[2..], Some(Extra::Type))?;
-    let (found, next) = scan.next_page(items.iter_from_cursor(cursor), |(cursor, _)| *cursor);
+    let scan = Scan::parse(&args[2..], Some(Extra::Type), items)?;
+    let (found, next) = scan.next_page(items.iter_from_cursor(cursor), |(cursor, _)| *cursor, reply)?;
     let wanted = found.into_iter().map(|(_, item)| item).filter(|item| {
         items.is_alive(item)
             && scan.kind.is_none_or(|kind| item.value().type_name().as_bytes().eq_ignore_ascii_case(kind))
@@ -87,6 +88,12 @@ fn restored_cursor(text: &str) -> Option<u64> {
     (rounded as u64).checked_sub(5)
 }
 
+/// Whether the words of a scan have a COUNT that makes it expensive. A key or a pattern that reads `count` may be taken
+/// for the option, which does no harm.
+pub(crate) fn has_high_count(args: &[&[u8]]) -> bool {
+    args.array_windows().any(|[name, value]| is(name, "count") && integer(value) > Some(MAX_CHEAP_COUNT))
+}
+
 /// An option that only one of the scans has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extra {
@@ -103,7 +110,7 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn parse(mut options: &[&'a [u8]], extra: Option<Extra>) -> Result<Scan<'a>, Error> {
+    pub(super) fn parse(mut options: &[&'a [u8]], extra: Option<Extra>, items: &Items) -> Result<Scan<'a>, Error> {
         let mut scan = Scan { count: DEFAULT_SCANNED, pattern: None, kind: None, wants_values: true };
         while let Some(name) = options.split_off_first() {
             match (name.to_ascii_lowercase().as_slice(), extra) {
@@ -117,6 +124,9 @@ impl<'a> Scan<'a> {
                 return Err(Error::SYNTAX);
             }
         }
+        if !items.clock.log_version().has_trials() {
+            scan.count = scan.count.min(MAX_CHEAP_COUNT);
+        }
         Ok(scan)
     }
 
@@ -125,15 +135,20 @@ impl<'a> Scan<'a> {
     ///
     /// A cursor cannot point between two values with equal hashes. So they stay on one page, even if it then exceeds
     /// `count`.
-    pub(super) fn next_page<T>(&self, rest: impl Iterator<Item = T>, hash: impl Fn(&T) -> u64) -> (Vec<T>, u64) {
+    pub(super) fn next_page<T>(
+        &self,
+        rest: impl Iterator<Item = T>,
+        hash: impl Fn(&T) -> u64,
+        reply: &Reply,
+    ) -> Result<(Vec<T>, u64), Error> {
         let mut found = Vec::new();
         for value in rest {
-            if found.len() as i64 >= self.count.min(MAX_SCANNED) && found.last().map(&hash) != Some(hash(&value)) {
-                return (found, hash(&value));
+            if found.len() as i64 >= self.count && found.last().map(&hash) != Some(hash(&value)) {
+                return Ok((found, hash(&value)));
             }
-            found.push(value);
+            push_checked(&mut found, value, reply)?;
         }
-        (found, 0)
+        Ok((found, 0))
     }
 }
 
@@ -171,18 +186,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_has_up_to_10_000_values_and_does_not_part_equal_hashes() {
-        for (count, with_same_hash, len, next) in [
-            (None, 1, 10, 10),
-            (Some("10000"), 1, 10_000, 10_000),
-            (Some("10001"), 1, 10_000, 10_000),
-            (Some("4"), 3, 6, 2),
-            (Some("9"), 20_000, 10_005, 0),
+    fn a_page_has_count_values_or_in_old_logs_10_000_and_does_not_part_equal_hashes() {
+        let (old, new) = (4, 5);
+        for (count, version, with_same_hash, len, next) in [
+            (None, new, 1, 10, 10),
+            (Some("10000"), old, 1, 10_000, 10_000),
+            (Some("10001"), old, 1, 10_000, 10_000),
+            (Some("10001"), new, 1, 10_001, 10_001),
+            (Some("4"), new, 3, 6, 2),
+            (Some("9"), new, 20_000, 10_005, 0),
         ] {
             let options = count.map_or(vec![], |count| vec![&b"count"[..], count.as_bytes()]);
-            let scan = Scan::parse(&options, None).expect("valid options");
-            let (page, cursor) = scan.next_page(0..10_005, |value| value / with_same_hash);
-            assert_eq!((page.len(), cursor), (len, next), "{count:?}");
+            let mut items = Items::new(0);
+            items.clock.upgrade_to(version);
+            let scan = Scan::parse(&options, None, &items).expect("valid options");
+            let page = scan.next_page(0..10_005, |value| value / with_same_hash, &Reply::discarded(&mut Vec::new()));
+            assert_eq!(page.map(|(page, cursor)| (page.len(), cursor)).ok(), Some((len, next)), "{count:?}");
         }
     }
 

@@ -112,7 +112,7 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     let first = parse_cursor(items, args[2])?;
     let all = items.collection_or_empty::<T>(args[1])?;
     let extra = (is(args[0], "hscan") && items.clock.log_version().has_options_of_7_4()).then_some(Extra::NoValues);
-    let scan = Scan::parse(if all.len() == 0 { &[] } else { &args[3..] }, extra)?;
+    let scan = Scan::parse(if all.len() == 0 { &[] } else { &args[3..] }, extra, items)?;
     // Scripts in earlier entries may have stored what they found. A collection that becomes compact during a scan does
     // not start over.
     let is_one_page = match items.clock.log_version().has_scans_by_encoding() {
@@ -121,7 +121,7 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     };
     let (mut found, next) = match is_one_page {
         true => (all.members().collect(), 0),
-        false => scan.next_page(all.by_cursor().from(first), |slot| cursor(slot.name)),
+        false => scan.next_page(all.by_cursor().from(first), |slot| cursor(slot.name), reply)?,
     };
     found.iter().for_each(|slot| items.note_visit(slot.name));
     if all.living_len(items.clock.ms) < all.len() {
