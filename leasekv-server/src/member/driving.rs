@@ -240,6 +240,11 @@ impl Member {
         self.snapshot_to_store()
     }
 
+    /// The Unix time, in milliseconds, of the first entry with a write or an expiry that was applied since the last call.
+    pub(crate) fn take_first_change(&mut self) -> Option<u64> {
+        self.core.store.keyspace.first_change_mut().take()
+    }
+
     /// Drops the log in memory through `index`, so that a member that lacks those entries gets a snapshot instead.
     pub(crate) fn erase_log_through(&mut self, index: Index) {
         self.core.store.erased_through = index;

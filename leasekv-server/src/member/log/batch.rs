@@ -176,6 +176,11 @@ impl Batch {
         })
     }
 
+    /// Whether the batch has clients' writes, or a part of an outcome.
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.writes().is_empty() || self.part().is_some()
+    }
+
     /// If this batch has a part of an outcome, returns that part and the record before it.
     pub fn part(&self) -> Option<(Record, Part)> {
         let (records, rest) = self.split().expect("a batch is validated on arrival");

@@ -206,7 +206,13 @@ pub(crate) fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
 }
 
 fn run_batch(keyspace: &mut Keyspace, batch: &Batch, hooks: &mut impl ApplyHooks) {
+    // An entry without writes can still remove keys, fields or tokens that have expired.
+    let bytes_before = (!batch.has_writes()).then(|| keyspace.bytes());
     set_clock(keyspace, batch);
+    if bytes_before.is_none_or(|bytes| bytes != keyspace.bytes()) {
+        let unix_ms = keyspace.clock().unix_ms();
+        keyspace.first_change_mut().get_or_insert(unix_ms);
+    }
     let mut parts = std::mem::take(keyspace.parts_mut());
     match batch.part() {
         None => {

@@ -37,6 +37,8 @@ pub(super) struct Local {
     pub(super) reclaimed_room: Option<isize>,
     pub(super) calls: CallRecorder,
     pub(super) flushes: Vec<Flush>,
+    /// See [`first_change_mut`](super::Keyspace::first_change_mut).
+    pub(super) first_change_ms: Option<u64>,
     /// Whether a request has reached the time limit since the member has last asked.
     pub(super) has_reached_time_limit: AtomicBool,
     pub(super) refuses_flushes: bool,
@@ -63,6 +65,7 @@ impl Local {
             reclaimed_room: _,
             calls: _,
             flushes: _,
+            first_change_ms: _,
             has_reached_time_limit: _,
             refuses_flushes,
             ticks,

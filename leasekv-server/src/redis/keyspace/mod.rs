@@ -331,6 +331,12 @@ impl Keyspace {
         &mut self.replicated.parts
     }
 
+    /// The Unix time, in milliseconds, of the first entry with a write or an expiry. Whoever applies entries sets it, and
+    /// the data directory takes it.
+    pub(crate) fn first_change_mut(&mut self) -> &mut Option<u64> {
+        &mut self.local.first_change_ms
+    }
+
     /// Locks this member's script cache, which holds the source code of scripts that were run or loaded.
     pub(crate) fn script_cache(&self) -> MutexGuard<'_, ScriptCache> {
         self.local.script_cache.lock().unwrap_or_else(PoisonError::into_inner)

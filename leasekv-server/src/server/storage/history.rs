@@ -311,6 +311,13 @@ fn numbered(directory: &Path, prefix: &str) -> BTreeMap<u64, String> {
     names.filter_map(|name| Some((name.strip_prefix(prefix)?.parse().ok()?, name))).collect()
 }
 
+/// When the oldest segment in `data` was created, if it has entries that the snapshot covers.
+pub(super) fn covered_entries_since(data: &Path) -> Option<SystemTime> {
+    let ((number, name), (index, _)) = (numbered(data, SEGMENT).pop_first()?, numbered(data, SNAPSHOT).pop_last()?);
+    let file = fs::metadata(data.join(name)).ok().filter(|_| index_before(&ReadOnly(data), number) < Some(index))?;
+    file.created().or(file.modified()).ok()
+}
+
 /// The names of the header, the segments and the finished snapshots in a directory.
 pub(super) fn data_files(directory: &Path) -> BTreeSet<String> {
     let header = directory.join(HEADER).exists().then(|| HEADER.to_owned());

@@ -72,6 +72,15 @@ impl Space {
     }
 }
 
+/// Whether a new snapshot may make rules 3 to 5 remove a generation. The history has `retired_bytes`, the snapshot would
+/// retire `live_bytes` more, and `free_bytes` would be left on the disk.
+pub(super) fn would_prune(retention: Retention, retired_bytes: u64, live_bytes: u64, free_bytes: u64) -> bool {
+    let bytes = retired_bytes + live_bytes;
+    // Without retired files, the present generation becomes the oldest, whose size does not count.
+    let is_full = retired_bytes > 0 && bytes >= retention.max_bytes.unwrap_or(DEFAULT_BYTES);
+    !retention.time.is_zero() && (is_full || free_bytes < bytes.clamp(MIN_FREE_BYTES, FREE_FOR_OTHERS_BYTES))
+}
+
 /// Detects mass deletions by tracking the peak size of the keyspace since the last mass deletion. Comparing the sizes
 /// of snapshots would not be enough, because that would miss keys that were both created and deleted between two
 /// snapshots.

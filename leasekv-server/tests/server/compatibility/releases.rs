@@ -30,7 +30,8 @@ impl Cluster {
 
     /// Like [`from_archive`](Self::from_archive), but starts no server.
     pub(crate) fn unpacked(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
-        let mut cluster = Cluster::launch(0, options, None);
+        // These logs are old enough to be rewritten at once. A late member would then get a snapshot, and not their entries.
+        let mut cluster = Cluster::launch(0, &[options, &["--keep-history", "36500d"]].concat(), None);
         cluster.set_shell_prelude(&emulation().unwrap_or_default());
         let addresses = free_addresses(names.len());
         if names.len() > 1 {

@@ -122,3 +122,84 @@ fn it_is_refused_at_the_standalone_port_in_a_transaction_and_in_a_script() {
     client.submit(&["MULTI"]);
     client.submit(&["BGREWRITEAOF"]).assert_contains("not allowed inside a transaction");
 }
+
+/// Restarts all members with their wall clocks this many hours ahead.
+#[cfg(target_os = "linux")]
+fn restart_after(cluster: &mut Cluster, members: usize, hours: i32) {
+    (0..members).for_each(|position| cluster.kill(position));
+    cluster.shift_wall_clock(hours * 3_600);
+    (0..members).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["GET", "first"]);
+}
+
+/// How many rewrites a member has begun by itself.
+#[cfg(target_os = "linux")]
+fn own_rewrites(cluster: &Cluster, position: usize) -> usize {
+    let mut client = cluster.client(position);
+    await_text("none is running", || client.submit(&["INFO", "persistence"]), "aof_rewrite_in_progress:0");
+    cluster.log(position).matches("rewriting the log").count()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn deleted_values_and_messages_leave_a_quiet_cluster_after_a_day() {
+    let mut cluster = Cluster::with_data(3, &["--keep-history", "0", STANDALONE]);
+    for request in [&["SET", "key", SECRET][..], &["DEL", "key"], &["PUBLISH", "news", SECRET]] {
+        cluster.submit_with_retries(request);
+    }
+    cluster.run_member("verify");
+    restart_after(&mut cluster, 3, 23);
+    cluster.run_member("verify");
+    assert_eq!([0, 1, 2].map(|position| own_rewrites(&cluster, position)), [0; 3]);
+    restart_after(&mut cluster, 3, 25);
+    for position in 0..3 {
+        wait_until("it is erased", || (!has_secret(&cluster.data_dir(position))).then_some(()));
+    }
+    cluster.assert_works();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_cluster_without_writes_takes_no_snapshot() {
+    let mut cluster = Cluster::start(2, &[STANDALONE]);
+    cluster.run_member("verify");
+    restart_after(&mut cluster, 2, 2_400);
+    cluster.run_member("verify");
+    assert_eq!([0, 1].map(|position| own_rewrites(&cluster, position)), [0; 2]);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_value_that_expires_leaves_the_snapshot_and_only_then_is_the_store_idle() {
+    let mut cluster = Cluster::with_data(1, &["--keep-history", "0"]);
+    cluster.submit_with_retries(&["SET", "key", SECRET, "EX", "3600"]);
+    rewrite(&mut cluster.client(0));
+    // Without this file, the time between two processes is taken from the wall clock.
+    cluster.kill(0);
+    let _ = fs::remove_file(cluster.data_dir(0).join("boot-clock"));
+    cluster.shift_wall_clock(2 * 3_600);
+    cluster.restart(0);
+    await_text("it has expired", || cluster.submit_with_retries(&["INFO", "stats"]), "expired_keys:1");
+    restart_after(&mut cluster, 1, 25);
+    assert!(own_rewrites(&cluster, 0) == 0 && has_secret(&cluster.data_dir(0)));
+    restart_after(&mut cluster, 1, 27);
+    wait_until("it is erased", || (!has_secret(&cluster.data_dir(0))).then_some(()));
+    assert_eq!(own_rewrites(&cluster, 0), 1);
+    restart_after(&mut cluster, 1, 2_400);
+    assert_eq!(own_rewrites(&cluster, 0), 1);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_log_moves_to_the_history_after_keep_history_unless_that_is_full() {
+    for (max_history, expected) in [("1gb", 1), ("1kb", 0)] {
+        let mut cluster = Cluster::with_data(1, &["--keep-history", "3d", "--max-history", max_history]);
+        rewrite(&mut cluster.client(0));
+        cluster.submit_with_retries(&["PUBLISH", "news", SECRET]);
+        restart_after(&mut cluster, 1, 71);
+        assert_eq!(own_rewrites(&cluster, 0), 0);
+        restart_after(&mut cluster, 1, 73);
+        assert_eq!(own_rewrites(&cluster, 0), expected, "{max_history}");
+        assert!(cluster.data_dir(0).join("history/log-000000000001").exists());
+    }
+}

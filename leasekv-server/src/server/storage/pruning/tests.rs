@@ -396,3 +396,21 @@ fn the_judge_finds_wrong_rules() {
         assert!((0..SEEDS).any(|seed| Life::play(seed, Some(flaw)) == Err(finding)), "{flaw:?}: {finding}");
     }
 }
+
+#[test]
+fn a_snapshot_would_prune_a_history_that_is_full_or_whose_disk_is() {
+    const MIB: u64 = 1 << 20;
+    for (hours, retired, live, free, expected) in [
+        (24, 0, 200, 5_000, false),
+        (24, 60, 39, 5_000, false),
+        (24, 60, 40, 5_000, true),
+        (24, 0, 1, 64, false),
+        (24, 0, 1, 63, true),
+        (24, 0, 1_025, 1_024, false),
+        (24, 0, 1_025, 1_023, true),
+        (0, 0, 1_025, 63, false),
+    ] {
+        let retention = Retention { time: Duration::from_hours(hours), max_bytes: Some(100 * MIB) };
+        assert_eq!(would_prune(retention, retired * MIB, live * MIB, free * MIB), expected, "{retired} {live} {free}");
+    }
+}

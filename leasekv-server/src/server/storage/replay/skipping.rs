@@ -98,7 +98,7 @@ impl Found {
     /// An error message: why the entry cannot be skipped.
     pub(crate) fn describe(&self, index: Index) -> Result<String, String> {
         let reason = match self.entries.get(&index) {
-            Some(Payload::Command(batch)) if !batch.writes().is_empty() || batch.part().is_some() => {
+            Some(Payload::Command(batch)) if batch.has_writes() => {
                 return Ok(describe(index, batch));
             }
             Some(Payload::Configuration(_)) => "this entry is a configuration of the cluster".to_owned(),
