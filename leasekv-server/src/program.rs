@@ -99,7 +99,7 @@ fn backup(config: &[String], mut given: GivenOptions, options: Backups) -> Resul
     let wants_files = given.is_on_command_line("data") || !options.skip_entry.is_empty();
     let purpose = if at.is_empty() { Purpose::Dump } else { Purpose::Client };
     let mut settings = start_tool(config, given, user.as_deref(), purpose)?;
-    settings.skipped_entries = options.skip_entry.into_iter().flatten().collect();
+    settings.skipped_entries = history::entries_to_skip(&settings.data, &options.skip_entry.concat(), false)?;
     let timeout = timeout.unwrap_or(dump::TIMEOUT);
     if options.list_writes {
         history::list_writes(&settings, since.as_deref(), until.as_deref(), std::io::stdout().lock())?;
@@ -231,7 +231,8 @@ fn member(options: MemberOptions, command: &MemberCommand) -> Result<ExitCode, S
     }
     let purpose = if is_recovery { Purpose::Dump } else { Purpose::Client };
     let mut settings = start_tool(&client.config, client.given, client.user.as_deref(), purpose)?;
-    (settings.is_forced, settings.skipped_entries) = (force, skip_entry.into_iter().flatten().collect());
+    (settings.is_forced, settings.skipped_entries) =
+        (force, history::entries_to_skip(&settings.data, &skip_entry.concat(), true)?);
     let timeout = client.timeout.unwrap_or(Duration::from_secs(600));
     let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {}", printable(reason)));
     let submit = |at, request: &[&str]| members::changing::submit(at, request, &settings, timeout, report);

@@ -2,7 +2,6 @@
 //!
 //! No value is dropped: lists and patterns add up, and clap refuses any other option with a value that is repeated.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -14,16 +13,18 @@ use crate::launcher::plan;
 use crate::redaction::shown;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::server::config::options::{GivenOptions, SERVER_OPTIONS};
-use crate::server::config::values::{ADDRESSES, read_address, read_addresses, read_id, read_indices, read_seconds};
+use crate::server::config::values::{ADDRESSES, read_address, read_addresses, read_id, read_seconds};
+use crate::tools::history::Position;
 use crate::tools::import;
 use crate::tools::status::Candidate;
-use leasekv::consensus::Index;
 use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 
 pub(super) const PROGRAM: &str = "leasekv-server";
 
 /// One value of `--at`. Without this name, clap would take `Vec<Vec<_>>` for several values per occurrence.
 type Addresses = Vec<String>;
+/// The same for `--skip-entry`.
+type Positions = Vec<Position>;
 
 /// A replicated, durable key-value store for Redis clients
 #[derive(Debug, Parser)]
@@ -80,12 +81,12 @@ pub(crate) struct Backups {
     #[arg(long, value_name = "TIME|INDEX", requires = "list_writes")]
     #[arg(conflicts_with_all = ["dump", "at", "timeout", "skip_entry"])]
     pub since: Option<String>,
-    /// With --dump or --list-writes: stop at this time (inclusive), or before this index of the listing (exclusive)
+    /// With --dump or --list-writes: stop before this time, or before this index of the listing
     #[arg(long, value_name = "TIME|INDEX", requires = "history")]
     pub until: Option<String>,
-    /// With --dump: drop all requests in this entry of the log; may be repeated
+    /// With --dump: drop this entry of the log, all of whose listed indexes must be given; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = indices, requires = "dump", conflicts_with = "list_writes")]
-    pub skip_entry: Vec<BTreeSet<Index>>,
+    pub skip_entry: Vec<Positions>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -174,7 +175,7 @@ pub(crate) struct MemberOptions {
     pub force: bool,
     /// With `member recover`: drop all requests in this entry of the log; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = indices)]
-    pub skip_entry: Vec<BTreeSet<Index>>,
+    pub skip_entry: Vec<Positions>,
 }
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]
@@ -268,13 +269,9 @@ fn timeout(text: &str) -> Result<Duration, &'static str> {
     read_seconds(text).ok_or("expected a time above 0, such as 30, 30s or 5m")
 }
 
-/// `--list-writes` shows the later requests of an entry as `INDEX.N`. That stands for the whole entry here.
-fn indices(text: &str) -> Result<BTreeSet<Index>, &'static str> {
-    let entries = text.split(',').map(|word| match word.split_once('.') {
-        Some((index, request)) if request.trim().parse::<u64>().is_ok() => index,
-        _ => word,
-    });
-    read_indices(&Vec::from_iter(entries).join(",")).ok_or("expected the index of an entry, at least 1")
+fn indices(text: &str) -> Result<Positions, &'static str> {
+    let positions = text.split(',').map(|word| Position::parse(word.trim()));
+    positions.collect::<Option<_>>().ok_or("expected the index of an entry, at least 1")
 }
 
 fn id(text: &str) -> Result<String, &'static str> {

@@ -152,7 +152,7 @@ mod tests {
         for (line, expected) in [
             ("--config c import s --exclude a,b --exclude -c", r#"config: ["c"] & excluded: ["a,b", "-c"]"#),
             ("--config=c status --json", r#"Status & config: ["c"] & json: true"#),
-            ("member --skip-entry 1 recover --skip-entry 2", "skip_entry: [{Index(1)}, {Index(2)}]"),
+            ("member --skip-entry 1 recover --skip-entry 2", "[[Position { index: Index(1) & Index(2), request: 0 }]]"),
             ("member --at b:1 replace 1 a:1 --at c:1,d:1", r#"at: [["b:1"], ["c:1", "d:1"]]"#),
             ("import s --match a* --match b,c", r#"patterns: ["a*", "b,c"]"#),
             ("--join a:1 --join b:1", "a:1,b:1"),

@@ -103,7 +103,7 @@ fn from_source(source: Source, settings: &Settings, timeout: Duration, to: impl 
     write_keys(&keys, label, settings, to)
 }
 
-/// Dumps the keys as they were at the moment `until`, which is a request (exclusive) or a time (inclusive). The
+/// Dumps the keys as they were at the moment `until`, which is a request or a time, and is exclusive. The
 /// member may be running.
 ///
 /// # Errors

@@ -25,7 +25,8 @@ use std::io::{self, Write};
 
 use leasekv::text::printable;
 
-pub(crate) use listing::list_writes;
+pub(crate) use listing::{entries_to_skip, list_writes};
+pub(crate) use requests::Position;
 pub(super) use rewinding::{Rewound, rewind};
 
 /// Prints a message to stderr.

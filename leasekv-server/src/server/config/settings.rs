@@ -9,7 +9,7 @@ use leasekv::consensus::Index;
 use leasekv::id::Id;
 
 pub use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE};
-pub use super::values::{ADDRESSES, is_local, read_address, read_addresses, read_id, read_indices, read_seconds};
+pub use super::values::{ADDRESSES, is_local, read_address, read_addresses, read_id, read_seconds};
 
 /// The error message when a cluster member has TLS enabled but no CA file.
 pub const NEEDS_AUTHORITIES: &str = "--tls-ca FILE is needed: members check each other's certificates";

@@ -1,13 +1,12 @@
 //! Parses the values of options.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-use leasekv::consensus::Index;
 use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::id::Id;
 
@@ -25,12 +24,6 @@ pub fn read_address(text: &str) -> Option<String> {
     port.parse::<u16>().ok().filter(|port| *port > 0)?;
     let is_host = !host.is_empty() && host.chars().all(|it| it.is_alphanumeric() || ".-_:[]%".contains(it));
     (is_host && text.len() <= MAX_ADDRESS_BYTES).then(|| text.to_owned())
-}
-
-/// Parses a list of log indices that are separated by commas.
-pub fn read_indices(text: &str) -> Option<BTreeSet<Index>> {
-    let index = |word: &str| word.trim().parse().ok().filter(|it| *it > 0).map(Index);
-    text.split(',').map(index).collect()
 }
 
 /// Parses a member's ID: one to four hexadecimal digits.

@@ -94,8 +94,9 @@ impl fmt::Display for Coverage {
                 write!(f, "\n  {}", gap(end, *first))?;
             }
             write!(f, "\n  --until {} to {}", first.next().0, last.next().0)?;
+            // A time is exclusive too, so the first one that is covered is just after `from`.
             if *to != UnixTime::NONE {
-                write!(f, " ({from} to {to})")?;
+                write!(f, " ({} to {to})", to.min(&UnixTime(from.0.saturating_add(1))))?;
             }
         }
         match (end, self.unreachable, self.unconfirmed) {

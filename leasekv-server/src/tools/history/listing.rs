@@ -8,8 +8,10 @@
 //! `FUNCTION LOAD` and `FUNCTION DELETE` show the library's name in place of a key. The newest writes are marked as
 //! "not known to be committed" until the member has stored a commit index that covers them.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::ops::ControlFlow::{Break, Continue};
+use std::path::Path;
 
 use super::coverage::{Coverage, gap};
 use super::moment::{Moment, UnixTime};
@@ -32,8 +34,8 @@ const MAX_KEY_BYTES: usize = 1_000;
 ///
 /// # Errors
 ///
-/// An error message: `since` or `until` is invalid, the directory cannot be read, or `to` cannot be written. A broken
-/// pipe, as with `| head`, is not an error.
+/// An error message: `since` or `until` is invalid, the directory cannot be read, `to` cannot be written, or the log
+/// is damaged or has a gap in the range. A broken pipe, as with `| head`, is not an error.
 pub(crate) fn list_writes(
     settings: &Settings,
     since: Option<&str>,
@@ -59,16 +61,38 @@ pub(crate) fn list_writes(
     for limit in [range.since, range.until] {
         let advice = Moment::Request(limit).advice();
         if limit != Range::ALL.until && limit.last_entry_before() > listing.last.0 && !advice.is_empty() {
-            print_message(&format!("warning: the history ends before entry {limit}{advice}"));
+            return Err(format!("the history ends before entry {limit}{advice}"));
         }
     }
-    Ok(())
+    if listing.may_lack_writes { Err("the list may be incomplete, as said above".to_owned()) } else { Ok(()) }
 }
 
-/// The number of writes that a listing would show after the entry `before`, and before `until`.
-pub(super) fn count_writes(timeline: &Timeline, before: Index, until: Position) -> u64 {
+/// Returns the entries to drop for the positions in `--skip-entry`.
+///
+/// An entry is dropped as a whole, but the listing shows its requests, and the first of them with just the entry's index.
+/// So all requests of an entry must be named, except that `member recover` also takes the index alone.
+///
+/// # Errors
+///
+/// An error message, if a request would be dropped that is not named.
+pub(crate) fn entries_to_skip(data: &Path, named: &[Position], is_recovery: bool) -> Result<BTreeSet<Index>, String> {
+    let requests = named.iter().filter(|it| it.request > 0 || !is_recovery);
+    for index @ Index(number) in BTreeSet::from_iter(requests.map(|it| it.index)) {
+        if count_writes(&Timeline::open(data)?, Index(number - 1), Position { index, request: u64::MAX }, named) > 0 {
+            return Err(format!(
+                "--skip-entry drops whole entries, and entry {number} has other requests too. To lose them all, name each \
+                 index that --list-writes shows for it, with commas. To undo only one, see mistakes.md in the manual"
+            ));
+        }
+    }
+    Ok(named.iter().map(|it| it.index).collect())
+}
+
+/// The number of writes that a listing would show after the entry `before`, and before `until`, without the requests at
+/// `omitted`.
+pub(super) fn count_writes(timeline: &Timeline, before: Index, until: Position, omitted: &[Position]) -> u64 {
     let (start, since) = (timeline.start(before), Position::first_of(before.next()));
-    let mut listing = Listing::new(io::sink(), Range { since, until, ..Range::ALL }, start);
+    let mut listing = Listing { omitted, ..Listing::new(io::sink(), Range { since, until, ..Range::ALL }, start) };
     timeline.walk(start, |event| match listing.add(event) {
         Ok(()) if listing.last.0 < until.last_entry_before() => Continue(()),
         _ => Break(()),
@@ -76,8 +100,8 @@ pub(super) fn count_writes(timeline: &Timeline, before: Index, until: Position) 
     listing.lines
 }
 
-/// The requests to list. Both the position and the time of a request must be within these limits, which are inclusive,
-/// except for `until`.
+/// The requests to list. Both the position and the time of a request must be within these limits, of which the
+/// first are inclusive, and the second exclusive.
 #[derive(Clone, Copy, Debug)]
 struct Range {
     since: Position,
@@ -115,15 +139,17 @@ impl Range {
     fn overlaps(self, first: (Index, UnixTime), last: (Index, UnixTime)) -> bool {
         first.0 <= self.until.last_entry_before()
             && last.0 >= self.since.index
-            && first.1 <= self.times.1
+            && first.1 < self.times.1
             && last.1 >= self.times.0
     }
 }
 
 /// Prints the writes in `range` as the walk over the log yields them.
-struct Listing<W: Write> {
+struct Listing<'a, W: Write> {
     to: BufWriter<W>,
     range: Range,
+    /// Requests that are left out, although they are in the range.
+    omitted: &'a [Position],
     /// The last entry or snapshot so far.
     last: (Index, UnixTime),
     /// The concatenated parts of an outcome whose last part has not been read yet. `parts` counts them.
@@ -131,17 +157,21 @@ struct Listing<W: Write> {
     parts: u64,
     /// The number of writes that were printed.
     lines: u64,
+    /// Whether the range has entries that cannot be listed, although the history begins before them.
+    may_lack_writes: bool,
 }
 
-impl<W: Write> Listing<W> {
+impl<W: Write> Listing<'_, W> {
     fn new(to: W, range: Range, start: Index) -> Self {
         Listing {
             to: BufWriter::new(to),
             range,
+            omitted: &[],
             last: (start, UnixTime::NONE),
             outcome: Vec::new(),
             parts: 0,
             lines: 0,
+            may_lack_writes: false,
         }
     }
 
@@ -154,16 +184,14 @@ impl<W: Write> Listing<W> {
                 // entry to the next, the wall clock was set back across a limit of the range. The selected entries are
                 // then not contiguous. After a gap (`!can_rebuild_keys`), times are only estimates, so there is no
                 // warning.
-                let side = |stamp| (stamp >= since, stamp > until);
+                let side = |stamp| (stamp >= since, stamp >= until);
                 if entry.can_rebuild_keys && side(entry.stamp) < side(self.last.1) {
-                    self.remark(&format!(
-                        "warning: the time steps back at entry {index}, so writes may be missing here"
-                    ))?;
+                    self.warn(&format!("the time steps back at entry {index}, so writes may be missing here"))?;
                 }
                 self.advance(Index(entry.index.0 - 1), (entry.index, entry.stamp))?;
                 self.add_entry(&entry)
             }
-            Event::Flaw(flaw) => self.remark(&format!("warning: {flaw}")),
+            Event::Flaw(flaw) => self.warn(flaw),
         }
     }
 
@@ -178,13 +206,18 @@ impl<W: Write> Listing<W> {
         match last {
             _ if !self.range.overlaps((last.next(), stamp), (before, next.1)) => Ok(()),
             Index::ZERO => self.remark(&format!("the history begins with entry {}, at {}", before.next().0, next.1)),
-            _ => self.remark(&format!("{}. Another member's history may have more", gap(last.next(), before))),
+            _ => self.warn(&format!("{}. Another member's history may have more", gap(last.next(), before))),
         }
     }
 
     /// Prints a message to stderr. The listing is flushed first, so that a terminal shows both in order.
     fn remark(&mut self, text: &str) -> io::Result<()> {
         self.to.flush().map(|()| print_message(text))
+    }
+
+    fn warn(&mut self, text: &str) -> io::Result<()> {
+        self.may_lack_writes = true;
+        self.remark(&format!("warning: {text}"))
     }
 
     /// Prints the writes of an entry that is in the range. The writes of a split outcome are printed with its last
@@ -218,7 +251,7 @@ impl<W: Write> Listing<W> {
             (entry.stamp.to_string(), if entry.is_committed { "" } else { " (not known to be committed)" });
         for (number, request) in (0..).zip(requests::split(writes)) {
             let position = Position { index: entry.index, request: number };
-            if (self.range.since..self.range.until).contains(&position) {
+            if (self.range.since..self.range.until).contains(&position) && !self.omitted.contains(&position) {
                 for line in lines(&writes[request.bytes]) {
                     writeln!(self.to, "{position} {time} {line}{end}")?;
                     self.lines += 1;

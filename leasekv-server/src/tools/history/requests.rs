@@ -20,7 +20,7 @@ use leasekv::consensus::Index;
 /// The place of a request in the log. It is shown as `1042` for the first request of that entry, and then as `1042.1`,
 /// `1042.2`, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// At least 1.
     pub index: Index,
     /// The number of earlier requests in the entry.
@@ -32,7 +32,7 @@ impl Position {
         Position { index, request: 0 }
     }
 
-    pub(super) fn parse(text: &str) -> Option<Position> {
+    pub(crate) fn parse(text: &str) -> Option<Position> {
         let (index, request) = text.split_once('.').unwrap_or((text, "0"));
         let index = index.parse().ok().filter(|index| *index > 0)?;
         Some(Position { index: Index(index), request: request.parse().ok()? })

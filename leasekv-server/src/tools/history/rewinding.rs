@@ -6,9 +6,9 @@
 //!
 //! - For a request of entry N, that is entry N - 1. The earlier requests of entry N are replayed afterwards. So a
 //!   position is exclusive.
-//! - For a time, it is the entry before the first one with a later time. So a time is inclusive. If the wall clock was
-//!   set back, the entries' times may cross the requested time more than once. The time is then ambiguous, and is
-//!   rejected.
+//! - For a time, it is the entry before the first one with that time or a later one. So a time is exclusive too. If the
+//!   wall clock was set back, the entries' times may cross the requested time more than once. The time is then
+//!   ambiguous, and is rejected.
 //! - For `now`, it is the last entry that is known to be committed.
 //!
 //! Then the newest readable snapshot at or before that entry is loaded, and the entries after the snapshot are
@@ -49,6 +49,9 @@ const MAX_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of restarts because the member's files changed while they were being read.
 const MAX_RESTARTS: usize = 3;
+/// A time is rejected if a flush precedes it by up to this many milliseconds. The server's log and the application's
+/// show a flush a little later than its entry does, so their time would give a backup without the flushed keys.
+const FLUSH_MARGIN_MS: u64 = 1_000;
 /// The maximum number of entries that the error message for an ambiguous time lists.
 const MAX_CROSSINGS: usize = 10;
 
@@ -74,8 +77,6 @@ pub(super) struct LogPosition {
     /// next entry to see that nothing else was written up to the requested time. `None` if waiting cannot change the
     /// result.
     awaited: Option<Index>,
-    /// A note about the result, to be printed for the operator.
-    remark: Option<String>,
 }
 
 /// Rebuilds the keys for the moment `until`, and describes them on stderr.
@@ -88,7 +89,7 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         let position = match moment {
             Moment::Request(request) => find_index(&timeline, request.last_entry_before()),
             Moment::Time(time) => {
-                check_crossings(&timeline, time)?;
+                check_time(&timeline, time)?;
                 // Without a lock file, this is a copy of a history, and the member may have later entries that the copy
                 // lacks.
                 find_time(&timeline, time, settings.data.join(LOCK).exists())
@@ -116,7 +117,11 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
             notes.iter().for_each(|text| print_message(text));
             warn_of_later_writes(&timeline, &settings.skipped_entries, end);
             print_message(&summary(end, UnixTime(keys.clock().unix_ms())));
-            position.remark.iter().for_each(|remark| print_message(remark));
+            if let Some(Index(awaited)) = position.awaited {
+                print_message(&format!(
+                    "writes through entry {awaited} that are not known to be committed are left out"
+                ));
+            }
             return Ok(Rewound { keys, identity: timeline.identity, index, requests: end.request });
         }
         restarts += 1;
@@ -179,7 +184,7 @@ fn run_earlier_requests(
 fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, end: Position) {
     let ends = skipped.iter().skip(1).copied().map(Position::first_of).chain([end]);
     let between = skipped.iter().zip(ends).filter(|(entry, end)| **entry < end.last_entry_before());
-    let count: u64 = between.map(|(entry, end)| count_writes(timeline, *entry, end)).sum();
+    let count: u64 = between.map(|(entry, end)| count_writes(timeline, *entry, end, &[])).sum();
     if let Some(Index(first)) = skipped.first().filter(|_| count > 0) {
         print_message(&format!(
             "warning: {count} later {} ran on different data than the first time. A pop that originally found nothing may now \
@@ -257,75 +262,78 @@ pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
     position.unwrap_or_default()
 }
 
-/// Rejects `time` if the entries' times cross it more than once, which happens when the wall clock is set back. The log
-/// does not show which of those times were wrong.
-fn check_crossings(timeline: &Timeline, time: UnixTime) -> Result<(), String> {
-    let (mut is_later, mut crossings) = (false, Vec::new());
+/// Rejects a `time` that may not give what the operator means:
+///
+/// - The entries' times cross it more than once, which happens when the wall clock is set back. The log does not show
+///   which of those times were wrong.
+/// - It has passed, but the first entry that it leaves out is in the future, and so may have been written before it.
+/// - It is just after a flush, and is not the time of another one.
+fn check_time(timeline: &Timeline, time: UnixTime) -> Result<(), String> {
+    let (mut is_later, mut crossings, mut flush, mut is_in_future) = (false, Vec::new(), None, false);
     timeline.walk(Index::ZERO, |event| {
-        if let Event::Snapshot(Index(index), stamp) | Event::Entry(LogEntry { index: Index(index), stamp, .. }) = event
-            && is_later != (stamp > time)
+        if let Event::Entry(LogEntry { index, stamp, payload: Payload::Command(batch), .. }) = event
+            && time.0.checked_sub(stamp.0).is_some_and(|ms| ms <= FLUSH_MARGIN_MS)
+            && listing::lines(batch.writes()).any(|line| matches!(line.split(' ').nth(1), Some("FLUSHALL" | "FLUSHDB")))
         {
-            is_later = !is_later;
+            flush = (stamp < time).then_some(index);
+        }
+        if let Event::Snapshot(Index(index), stamp) | Event::Entry(LogEntry { index: Index(index), stamp, .. }) = event
+            && is_later != (stamp >= time)
+        {
+            (is_later, is_in_future) = (!is_later, stamp > time.max(UnixTime::now()));
             crossings.push(format!("\n  entry {index} goes {} to {stamp}", if is_later { "forward" } else { "back" }));
         }
         if crossings.len() < MAX_CROSSINGS { Continue(()) } else { Break(()) }
     });
-    if crossings.len() < 2 {
-        return Ok(());
-    }
-    Err(format!(
-        "--until {time}: the wall clock was set back, so the log passes that time more than once:{}\n\
-         Give --until an index, or now. --list-writes shows the indexes",
-        crossings.concat()
-    ))
+    let problem = match flush {
+        _ if crossings.len() > 1 => {
+            format!("the wall clock was set back, so the log passes that time more than once:{}", crossings.concat())
+        }
+        _ if is_in_future => format!("a clock is or was wrong, so the log is in the future:{}", crossings.concat()),
+        Some(Index(index)) => {
+            format!("the flush in entry {index} is just before that time. --until {index} leaves it out")
+        }
+        None => return Ok(()),
+    };
+    Err(format!("--until {time}: {problem}\nGive --until an index, or now. --list-writes shows the indexes"))
 }
 
-/// Finds the entry before the first one whose time is later than `time`. `has_all_entries` means that the files are the
+/// Finds the entry before the first one whose time is `time` or later. `has_all_entries` means that the files are the
 /// member's own directory and not a copy, so the member has no later entries.
 fn find_time(timeline: &Timeline, time: UnixTime, has_all_entries: bool) -> LogPosition {
     // `last` is the last entry so far, or `None` if the keys after that entry cannot be rebuilt. `stamp` is its time.
     let (mut last, mut stamp) = (None, UnixTime::NONE);
-    // The index and time of the first entry that is left out, if that time is later than this machine's clock.
-    let mut in_future = None;
-    let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
-    // The walk looks for the first entry or snapshot that is later than `time`. Its result is:
-    // - `Some(true)`: it has found a later entry with no gap before it, and the previous entry's time is known.
-    // - `Some(false)`: it has found something later, but not what came just before. `time` falls into a gap or is
-    //   before the history begins, or the previous entry has no time.
-    // - `None`: nothing in the history is later than `time`.
+    let (mut is_committed, mut is_sole_voter, mut is_damaged) = (true, false, false);
+    // The walk looks for the first entry or snapshot that is not before `time`. Its result is:
+    // - `Some(true)`: it has found such an entry with no gap before it, and the previous entry's time is known.
+    // - `Some(false)`: it has found something, but not what came just before. `time` falls into a gap or is before the
+    //   history begins, or the previous entry has no time.
+    // - `None`: the whole history is before `time`.
     let has_no_gap = timeline.walk(Index::ZERO, |event| {
         match event {
-            Event::Snapshot(_, at) if at > time => return Break(false),
+            Event::Snapshot(_, at) if at >= time => return Break(false),
             Event::Snapshot(index, at) => {
-                (last, stamp, is_sole_voter) = (Some(index), at, timeline.is_sole_voter_at(index))
+                (last, stamp, is_sole_voter, is_damaged) = (Some(index), at, timeline.is_sole_voter_at(index), false)
             }
-            Event::Entry(entry) if entry.stamp > time => {
-                in_future = (entry.stamp > UnixTime::now()).then_some((entry.index.0, entry.stamp));
+            Event::Entry(entry) if entry.stamp >= time => {
                 return Break(entry.can_rebuild_keys && stamp != UnixTime::NONE);
             }
             Event::Entry(entry) => {
                 (last, stamp, is_committed) =
                     (entry.can_rebuild_keys.then_some(entry.index), entry.stamp, entry.is_committed);
                 is_sole_voter = entry.is_sole_voter;
-                first_at_time = first_at_time.or((stamp == time && has_writes(&entry)).then_some(entry.index));
             }
-            Event::Flaw(_) => {}
+            Event::Flaw(_) => is_damaged = true,
         }
         Continue(())
     });
-    let remark = first_at_time.map(|Index(index)| {
-        format!("entry {index} has exactly this time, so it is included. --until {index} leaves it out")
-    });
-    let remark = remark.or(in_future.map(|(index, at)| {
-        format!("warning: entry {index} is left out because its time, {at}, is in the future: a clock is or was wrong")
-    }));
     match has_no_gap {
-        Some(true) if is_committed => LogPosition { last, awaited: None, remark },
+        Some(true) if is_committed => LogPosition { last, awaited: None },
         Some(true) => LogPosition { awaited: last, ..LogPosition::default() },
-        None if time > UnixTime::now() || stamp == UnixTime::NONE => LogPosition::default(),
+        None if is_damaged || time > UnixTime::now() || stamp == UnixTime::NONE => LogPosition::default(),
         // A sole voter appends nothing while it is idle, so its last entry is still current. In a larger cluster, the
         // other members may have committed more, so wait for a later entry.
-        None if has_all_entries && is_sole_voter => LogPosition { last, awaited: None, remark },
+        None if has_all_entries && is_sole_voter => LogPosition { last, awaited: None },
         None => LogPosition { awaited: last, ..LogPosition::default() },
         Some(false) => LogPosition::default(),
     }
@@ -333,28 +341,22 @@ fn find_time(timeline: &Timeline, time: UnixTime, has_all_entries: bool) -> LogP
 
 /// Finds the last entry that is known to be committed, for `--until now`.
 fn find_end(timeline: &Timeline) -> LogPosition {
-    let mut position = LogPosition::default();
+    let (mut position, mut is_damaged) = (LogPosition::default(), false);
     timeline.walk(timeline.start(Index(u64::MAX)), |event| {
         match event {
-            Event::Snapshot(index, _) => position.last = Some(index),
+            Event::Snapshot(index, _) => (position.last, is_damaged) = (Some(index), false),
             Event::Entry(entry) if !entry.can_rebuild_keys => position = LogPosition::default(),
             Event::Entry(entry) if entry.is_committed => position.last = Some(entry.index),
-            Event::Entry(entry) if has_writes(&entry) => position.awaited = Some(entry.index),
+            Event::Entry(LogEntry { index, payload: Payload::Command(batch), .. }) if batch.has_writes() => {
+                position.awaited = Some(index);
+            }
             Event::Entry(_) => {}
-            Event::Flaw(flaw) => position.remark = Some(format!("warning: {flaw}")),
+            Event::Flaw(_) => is_damaged = true,
         }
         Continue::<()>(())
     });
-    if let (Some(Index(index)), None) = (position.awaited, &position.remark) {
-        position.remark =
-            Some(format!("later writes, through entry {index}, are not known to be committed, and are left out"));
-    }
-    position
-}
-
-/// Whether an entry has client writes, or one part of a large script or transaction that spans several entries.
-fn has_writes(entry: &LogEntry<'_>) -> bool {
-    matches!(entry.payload, Payload::Command(batch) if batch.part().is_some() || batch.requests().next().is_some())
+    // The entries that cannot be read may have writes.
+    if is_damaged { LogPosition::default() } else { position }
 }
 
 /// Returns the keys after the entry `last`, and descriptions of the skipped entries. Returns `None` if no readable
@@ -451,12 +453,12 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_has_only_committed_entries_and_includes_those_of_its_very_time() {
+    fn a_moment_has_only_committed_entries_and_none_of_its_very_time() {
         let (_data, timeline) = stored(false, &[(1, &[100, 200, 999], 1), (3, &[300, 400], 3)]);
         assert_eq!([2, 3, 4, 5].map(|it| indexes(find_index(&timeline, Index(it)))), [[2, 0], [3, 0], [0, 4], [0, 0]]);
-        let positions = [99, 199, 200, 399, 400].map(|ms| indexes(find_time(&timeline, UnixTime(ms), true)));
+        let positions = [100, 200, 201, 400, 401].map(|ms| indexes(find_time(&timeline, UnixTime(ms), true)));
         assert_eq!(positions, [[0, 0], [1, 0], [2, 0], [3, 0], [0, 4]]);
-        assert_eq!((indexes(find_end(&timeline)), check_crossings(&timeline, UnixTime(500))), ([3, 4], Ok(())));
+        assert_eq!((indexes(find_end(&timeline)), check_time(&timeline, UnixTime(500))), ([3, 4], Ok(())));
         let keys = |last, skipped: &[u64]| {
             let rebuilt =
                 rebuild(&timeline, Index(last), &skipped.iter().copied().map(Index).collect(), &mut Vec::new());
@@ -494,7 +496,7 @@ mod tests {
             [4, 0, 0]
         );
         assert_eq!(
-            [199, 200, 299, 300].map(|ms| check_crossings(&timeline, UnixTime(ms)).is_ok()),
+            [200, 201, 300, 301].map(|ms| check_time(&timeline, UnixTime(ms)).is_ok()),
             [true, false, false, true]
         );
     }

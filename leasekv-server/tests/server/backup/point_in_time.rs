@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use std::thread::sleep;
+use std::time::Duration;
 
 use super::dump_at::{PROGRAM, run_with_input};
 use crate::child;
@@ -17,20 +19,24 @@ fn command(data: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command that must succeed, and returns its stdout and its stderr.
+/// Runs a command that must end with this status, and returns its stdout and its stderr.
 #[track_caller]
-fn run(data: &Path, arguments: &[&str]) -> (String, String) {
+fn run_to(expected: i32, data: &Path, arguments: &[&str]) -> (String, String) {
     let Output { status, stdout, stderr } = command(data, arguments).output().expect("it runs");
     let [output, said] = [stdout, stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
-    assert!(status.success(), "{arguments:?}: {said}");
+    assert_eq!(status.code(), Some(expected), "{arguments:?}: {said}");
     (output, said)
 }
 
 #[track_caller]
+fn run(data: &Path, arguments: &[&str]) -> (String, String) {
+    run_to(0, data, arguments)
+}
+
+#[track_caller]
 fn refused(data: &Path, arguments: &[&str]) -> String {
-    let Output { status, stdout, stderr } = command(data, arguments).output().expect("it runs");
-    let said = String::from_utf8_lossy(&stderr).into_owned();
-    assert!(status.code() == Some(2) && stdout.is_empty(), "{arguments:?}: {said}");
+    let (output, said) = run_to(2, data, arguments);
+    assert!(output.is_empty(), "{arguments:?}: {said}");
     said
 }
 
@@ -41,6 +47,10 @@ fn find(data: &Path, text: &str) -> (String, String) {
     let line = listing.lines().find(|line| line.contains(text)).unwrap_or_else(|| panic!("no {text}: {listing}"));
     let words: Vec<&str> = line.split(' ').collect();
     (words[0].to_owned(), words[1].to_owned())
+}
+
+fn later_by(time: &str, ms: u64) -> String {
+    (time.parse::<jiff::Timestamp>().expect("a time") + Duration::from_millis(ms)).to_string()
 }
 
 /// The listed writes without their indexes and times.
@@ -109,7 +119,8 @@ fn the_listing_names_each_write_and_no_value() {
         (find(&data, "FLUSHDB"), find(&data, "part1"), find(&data, "INCR last"));
     assert_eq!(writes(&run(&data, &["--list-writes", "--since", &flush, "--until", &last]).0), expected[4..8]);
     assert_eq!(writes(&run(&data, &["--list-writes", "--since", &parts]).0), expected[5..]);
-    assert!(run(&data, &["--list-writes", "--since", &time, "--until", &time]).0.contains("INCR last"));
+    let has_last = |limit| run(&data, &["--list-writes", limit, &time]).0.contains("INCR last");
+    assert_eq!(["--since", "--until"].map(has_last), [true, false]);
     assert_eq!(present(&run(&data, &["--dump", "--until", &parts]).0, "counter part1 part3"), "counter");
     assert_eq!(present(&run(&data, &["--dump", "--until", &last]).0, "part1 part3"), "part1 part3");
     let (nothing, said) = run(&data, &["--list-writes", "--until", "1 hour ago"]);
@@ -126,22 +137,31 @@ fn a_flush_is_undone_by_index_by_time_or_by_skipping_it() {
     let data = cluster.data_dir(0);
     cluster.submit_with_retries(&["SET", "brief", "1", "PX", "1"]);
     await_reply("the key has expired", || cluster.submit_with_retries(&["DBSIZE"]), &Value::Integer(1));
+    // The log's times have whole milliseconds.
+    sleep(Duration::from_millis(5));
     cluster.submit_with_retries(&["FLUSHALL"]);
     outgrow_segment(&cluster, 1);
     cluster.submit_with_retries(&["SET", "later", "1"]);
-    let ((flush, _), (brief, time)) = (find(&data, "FLUSHALL"), find(&data, "brief"));
+    let ((flush, flush_time), (brief, time)) = (find(&data, "FLUSHALL"), find(&data, "brief"));
 
     let (backup, said) = run(&data, &["--dump", "--until", &flush]);
     assert_eq!(present(&backup, "first brief later"), "first");
     assert!(said.contains(&format!("before entry {flush};")) && !said.contains("expired"), "{said}");
-    let (backup, said) = run(&data, &["--dump", "--until", &time]);
+    let (backup, said) = run(&data, &["--dump", "--until", &flush_time]);
+    assert!(present(&backup, "first later") == "first" && said.contains(&format!("before entry {flush};")), "{said}");
+    // A line of the server's log has such a time.
+    let said = refused(&data, &["--dump", "--until", &later_by(&flush_time, 1)]);
+    assert!(said.contains(&format!("--until {flush} leaves it out")), "{said}");
+    let (backup, said) = run(&data, &["--dump", "--until", &later_by(&time, 1)]);
     assert!(said.contains(&format!("its last entry is {brief}, written at {time}")), "{said}");
-    assert!(said.contains("has exactly this time") && said.contains("1 key has expired since"), "{said}");
+    assert!(said.contains("1 key has expired since"), "{said}");
     let label = run_with_input(PROGRAM, "--check-backup -", backup.as_bytes(), 0);
     for expected in [format!("time: {}Z\n", &time[..19]), format!("log index: {brief}\n"), "history of member".into()] {
         assert!(label.contains(&expected), "{label}");
     }
     // A single server appends nothing while it is idle.
+    sleep(Duration::from_secs(1));
+    assert_eq!(present(&run(&data, &["--dump", "--until", &later_by(&flush_time, 1_001)]).0, "first"), "");
     for until in ["now", "0s ago"] {
         assert_eq!(present(&run(&data, &["--dump", "--until", until]).0, "first later"), "later");
     }
@@ -189,7 +209,7 @@ fn a_moment_that_is_not_covered_is_refused_with_those_that_are() {
 
     let damaged = fs::File::options().write(true).open(history.join("log-000000000002")).expect("a segment");
     damaged.write_all_at(b"?", 0).expect("a disk");
-    let (listing, said) = run(&data, &["--list-writes"]);
+    let (listing, said) = run_to(2, &data, &["--list-writes"]);
     assert!(listing.contains("SET first") && listing.contains("SET later"));
     assert!(said.contains("log-000000000002, byte 0"), "{said}");
     let missing = said.split_once("a gap: the entries ").and_then(|it| it.1.split(' ').nth(2)).expect("a gap");
@@ -256,6 +276,22 @@ fn dumps_are_consistent_while_files_are_added_and_removed() {
 }
 
 #[test]
+fn a_dump_does_not_pass_off_the_keys_before_damage_as_the_latest() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let data = cluster.data_dir(0);
+    ["damaged", "later"].iter().for_each(|key| drop(cluster.submit_with_retries(&["SET", key, "1"])));
+    cluster.kill(0);
+    let (index, path) = (find(&data, "damaged").0, data.join("log-000000000001"));
+    let at = fs::read(&path).expect("a segment").windows(7).position(|it| it == b"damaged").expect("the write");
+    fs::File::options().write(true).open(path).and_then(|it| it.write_all_at(b"?", at as u64)).expect("a disk");
+    for until in ["now", "0s ago"] {
+        let said = refused(&data, &["--dump", "--until", until]);
+        assert!(said.contains(&format!("--until 1 to {index} ")) && said.contains("log-000000000001, byte"), "{said}");
+    }
+    assert_eq!(present(&run(&data, &["--dump", "--until", &index]).0, "first later"), "first");
+}
+
+#[test]
 fn skipping_an_entry_warns_of_the_writes_that_run_on_other_data() {
     let cluster = Cluster::with_data(1, &[]);
     let data = cluster.data_dir(0);
@@ -286,17 +322,16 @@ fn a_time_that_the_log_passes_more_than_once_is_refused() {
         cluster.submit_with_retries(&["SET", key, "1"]);
     };
     write_at(1, "ahead");
-    assert!(run(&data, &["--dump", "--until", "0s ago"]).1.contains("a clock is or was wrong"));
+    assert!(refused(&data, &["--dump", "--until", "0s ago"]).contains("a clock is or was wrong"));
 
     write_at(0, "later");
     let said = refused(&data, &["--dump", "--until", "0s ago"]);
     assert!(said.contains("more than once") && said.matches("\n  entry ").count() == 2, "{said}");
     let jump = said.split_once("\n  entry ").and_then(|it| it.1.split(' ').next()).expect("an index");
-    assert!(run(&data, &["--list-writes", "--until", "0s ago"]).1.contains("steps back"));
-    let before_jump = find(&data, "first").1;
-    for until in [jump, &before_jump] {
-        assert_eq!(present(&run(&data, &["--dump", "--until", until]).0, "first ahead later"), "first");
-    }
+    assert!(run_to(2, &data, &["--list-writes", "--until", "0s ago"]).1.contains("steps back"));
+    let before_jump = later_by(&find(&data, "first").1, 1);
+    assert!(refused(&data, &["--dump", "--until", &before_jump]).contains(&format!("entry {jump} goes forward")));
+    assert_eq!(present(&run(&data, &["--dump", "--until", jump]).0, "first ahead later"), "first");
 
     write_at(-1, "behind");
     write_at(0, "last");

@@ -56,7 +56,7 @@ fn the_undo_of_a_mistake_has_all_earlier_requests_and_nothing_else() {
 }
 
 #[test]
-fn a_listing_begins_and_ends_at_a_request_and_a_skip_takes_its_entry() {
+fn a_listing_begins_and_ends_at_a_request_and_a_skip_drops_no_request_that_is_not_named() {
     let cluster = Cluster::with_data(1, &[]);
     pipeline(&mut cluster.client(0), &Vec::from_iter((0..12).map(|key| format!("SET k{key} 1"))).join("; "));
     let (index, data) = (position_of(&cluster, "SET k0"), data(&cluster));
@@ -67,11 +67,19 @@ fn a_listing_begins_and_ends_at_a_request_and_a_skip_takes_its_entry() {
     assert!(run(&format!("--dump --until {index}.12"), 2).contains("no such request"));
     assert!(run(&format!("--list-writes --since {index}.10 --until {index}.9"), 2).contains("later than"));
     for tool in ["--dump", "--list-writes"] {
-        assert!(
-            run(&format!("{tool} --until 1799174660.076230"), if tool == "--dump" { 2 } else { 0 }).contains("an @")
-        );
+        assert!(run(&format!("{tool} --until 1799174660.076230"), 2).contains("an @"));
     }
-    assert!(run(&format!("--dump --until now --skip-entry {index}.3,{index}.4"), 0).contains("these 12 requests"));
+    for line in [
+        format!("--dump --until now --skip-entry {index}.3"),
+        format!("--dump --until now --skip-entry {index}"),
+        format!("--dump --skip-entry {index},{index}.3"),
+        format!("member recover --skip-entry {index}.3,{index}.4"),
+    ] {
+        let said = run_with_status(&mut command(PROGRAM, &format!("{line} {data}")), 2);
+        assert!(said.contains(&format!("entry {index} has other requests too")), "{line}: {said}");
+    }
+    let all = Vec::from_iter(writes(&cluster).into_iter().filter(|it| it.1.contains("SET k")).map(|it| it.0));
+    assert!(run(&format!("--dump --until now --skip-entry {}", all.join(",")), 0).contains("these 12 requests"));
 }
 
 #[test]
