@@ -104,6 +104,6 @@ Environment:
 
 Exit status:
   0 all keys were imported
-  1 the import was refused or interrupted, some keys could not be copied,
-    a restore without options has kept a client's key, or the source and the cluster differ
+  1 the import was refused or interrupted, some keys could not be copied, a --match selects nothing,
+    a restore without --existing keep has kept a client's key, or the source and the cluster differ
   2 an option or a file cannot be used";

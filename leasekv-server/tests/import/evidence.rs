@@ -21,17 +21,27 @@ pub(crate) fn the_last_line_names_libraries_that_are_left_out() {
         add_user(&mut client);
         has_library.then(|| load(&mut client, "first", "f", "1"));
         (!has_rights).then(|| send(&mut client, FEWER_RIGHTS));
-        let plain = run(&mut import(&url, target.address(0)), 0, &[]);
+        let is_refused = has_library && !has_rights;
+        if is_refused {
+            run(&mut import(&url, target.address(0)), 1, &["the source has libraries", "--match '*'"]);
+            send(&mut target.client(0), "FLUSHALL");
+        }
+        let command = || {
+            let mut command = import(&url, target.address(0));
+            command.args(is_refused.then_some("--match=*"));
+            command
+        };
+        let plain = run(&mut command(), 0, &[]);
         send(&mut target.client(0), "FLUSHALL; FUNCTION FLUSH");
-        for said in [plain, Follower::ready(&mut import(&url, target.address(0))).finish()] {
-            assert_eq!(said.ends_with(NO_LIBRARIES), has_library && !has_rights, "{said}");
+        for said in [plain, Follower::ready(&mut command()).finish()] {
+            assert_eq!(said.ends_with(NO_LIBRARIES), is_refused, "{said}");
             assert_eq!(said.contains("librar"), has_library, "{said}");
         }
         assert_eq!(target.client(0).submit(&["FCALL", "f", "0"]) == Value::bulk("1"), has_rights);
     }
     let (source, target) = (Redis::start(&["--rename-command", "FUNCTION", "HIDDEN"]), Cluster::start(1, &[]));
     source.client().submit(&["HIDDEN", "LOAD", "#!lua name=a\nredis.register_function('f', function() end)"]);
-    run(&mut import(&source.url(), target.address(0)), 0, &[NO_LIBRARIES]);
+    run(&mut import(&source.url(), target.address(0)), 1, &["the source has libraries"]);
 }
 
 fn without_cursor(reply: &str) -> Option<String> {

@@ -26,7 +26,7 @@ pub(super) fn libraries_come_along_with_all_keys() {
     let command = || import(&source.url(), target.address(0));
     run(command().args(["--database", "0"]), 0, &["left out: the source's libraries"]);
     client.submit(&["ACL", "SETUSER", "default", "-function|list"]);
-    run(&mut command(), 0, &["libraries of functions are not copied", "NOPERM"]);
+    run(&mut command(), 1, &["the source has libraries", "NOPERM", "--match '*'"]);
     assert_eq!(results(&target, "f"), [MISSING]);
     client.submit(&["ACL", "SETUSER", "default", "+@all"]);
 

@@ -337,16 +337,14 @@ pub(crate) fn settings_and_commands_that_the_target_lacks_are_named_before_the_c
 
     send(&mut client, "CONFIG SET maxmemory-policy allkeys-lru notify-keyspace-events Ex");
     send(&mut client, "GEOSEARCH places FROMLONLAT 0 0 BYRADIUS 1 km; CLIENT UNBLOCK 999");
-    let [policy, events, commands] =
-        ["allkeys-lru", "CONFIG SET notify-keyspace-events 'xE'", "lacks: CLIENT UNBLOCK, GEOSEARCH."];
-    assert_warns(&source.url(), &[policy, events, commands]);
+    let [policy, commands] = ["allkeys-lru", "lacks: CLIENT UNBLOCK, GEOSEARCH."];
+    assert_warns(&source.url(), &[policy, commands]);
+    assert_eq!(target.client(0).submit_line("CONFIG GET notify-keyspace-events").into_list()[1].text(), "xE");
     let restricted = format!("redis://mover:p@{}", source.address);
     send(&mut client, "ACL SETUSER mover on >p ~* +@all -config");
     assert_warns(&restricted, &[policy, commands]);
     send(&mut client, "ACL SETUSER mover +config -info");
-    assert_warns(&restricted, &["does not report its maxmemory", policy, events]);
-    send(&mut target.client(0), "CONFIG SET notify-keyspace-events KEA");
-    assert_warns(&source.url(), &[policy, commands]);
+    assert_warns(&restricted, &["does not report its maxmemory", policy]);
 }
 
 pub(crate) fn rights_are_advised_only_where_they_can_help() {

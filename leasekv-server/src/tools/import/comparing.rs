@@ -68,6 +68,7 @@ pub(super) fn compare_all(
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
             names.retain(|name| source.selection().matches(name) && !report.is_lost(database.into, name));
             let count = names.len();
+            source.note_page(database, &names, &mut scan)?;
             for (name, difference) in differences(source, writer, database, names, Depth::Compare, |_| ())? {
                 if !difference.is_expiring() {
                     report.differs(database.into, &name, difference.how);

@@ -1,14 +1,12 @@
 //! Warns about features that the applications of the *source* (the Redis that is copied) may rely on, and that the
-//! *target* cluster lacks: eviction, keyspace notifications that are not enabled, and missing commands. A check is
-//! skipped if the source refuses to provide the information.
+//! *target* cluster lacks: eviction and missing commands. A check is skipped if the source refuses to provide the
+//! information.
 
 use super::connection::Value;
 use super::error::Error;
 use super::report::Report;
 use super::source::Source;
-use super::target::{Destination, Target};
 use crate::redis::find;
-use crate::redis::keyspace::events::{SETTING_NAME, Setting};
 
 /// Commands that cause no warning: those of replicas, Sentinels, monitoring and operators, and those that clients can
 /// do without. An entry also covers its subcommands.
@@ -17,7 +15,7 @@ const IGNORED: &str = "psync sync replconf replicaof slaveof failover cluster mi
     client|pause client|unpause client|capa client|maint_notifications function|dump function|restore";
 const MAX_NAMED_COMMANDS: usize = 100;
 
-pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Report) -> Result<(), Error> {
+pub(super) fn warn(source: &mut Source, report: &Report) -> Result<(), Error> {
     let info = source.link.ask_one(0, &[b"INFO", b"all"])?;
     let policy = match info.info("maxmemory_policy") {
         Some(policy) => policy.to_owned(),
@@ -28,21 +26,6 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
             "warning: the source has maxmemory-policy {policy}, but the target never evicts: at its --max-memory, it \
              refuses writes. Set TTLs on cached keys, and give the target enough memory for all of them"
         ));
-    }
-    let mut letters = setting(source, SETTING_NAME)?;
-    let parse = |letters: &str| Setting::parse(letters.as_bytes()).ok();
-    let described = format!("{SETTING_NAME} {letters}");
-    letters.retain(|letter| parse(&letter.to_string()).is_some());
-    // Redis publishes events only if the setting has `K` or `E`, and at least one event class.
-    if letters.contains(['K', 'E']) && letters.contains(|letter| !matches!(letter, 'K' | 'E')) {
-        let reply = Target::to(destination, 0, report).ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
-        let present = String::from_utf8_lossy(reply.field(SETTING_NAME).map_or(&[], Value::bytes));
-        if let Some(both) = parse(&(letters + &present)).filter(|both| Some(*both) != parse(&present)) {
-            report.print_line(&format!(
-                "warning: the source has {described}, which is not copied. For keyspace notifications, send the target: \
-                 CONFIG SET {SETTING_NAME} '{both}'"
-            ));
-        }
     }
     let mut missing = Vec::from_iter(info.info_lines().filter_map(missing_command).take(MAX_NAMED_COMMANDS));
     missing.sort_unstable();
@@ -66,7 +49,7 @@ fn missing_command((name, counts): (&str, &str)) -> Option<String> {
 
 /// Returns a setting of the source, or an empty string if that fails. There is no retry, because a proxy may answer
 /// `CONFIG GET` by closing the connection.
-fn setting(source: &mut Source, name: &str) -> Result<String, Error> {
+pub(super) fn setting(source: &mut Source, name: &str) -> Result<String, Error> {
     let reply = source.link.attempt(|connection| connection.call(&[b"CONFIG", b"GET", name.as_bytes()]))?;
     Ok(String::from_utf8_lossy(reply.unwrap_or(Value::Null).field(name).map_or(&[], Value::bytes)).into_owned())
 }

@@ -1,11 +1,11 @@
 //! Restores what a backup has besides keys: loaded scripts, function libraries, and the setting
-//! `notify-keyspace-events`.
+//! `notify-keyspace-events`. An import from a running server copies that setting too.
 
 use super::connection::Value;
 use super::error::Error;
 use super::report::{MAX_SHOWN_BYTES, Report};
 use super::writer::Writer;
-use crate::redis::keyspace::events::SETTING_NAME;
+use crate::redis::keyspace::events::{SETTING_NAME, Setting};
 
 /// Whether a backup's request restores a script, a library or the setting for notifications.
 pub(super) fn is_extra(words: &[&[u8]]) -> bool {
@@ -21,14 +21,22 @@ pub(super) fn describe_library(text: &[u8]) -> String {
     format!("the library \"{}\"", text[..first_line].escape_ascii())
 }
 
-/// Names the target's setting for notifications, if a client has set another one than the backup's `letters`.
-pub(super) fn report_other_setting(writer: &mut Writer, letters: &[u8], report: &Report) -> Result<(), Error> {
+/// Adds the `letters` that this release knows to the target's setting for notifications. With `keeps_own`, a target
+/// that has a setting keeps it, and that is reported if it lacks any of the letters.
+pub(super) fn add_setting(letters: &[u8], keeps_own: bool, writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let reply = writer.target_after_batch()?.ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
-    if let Some(own) = reply.field(SETTING_NAME).map(Value::bytes).filter(|own| !own.is_empty() && *own != letters) {
-        let (own, letters) = (own.escape_ascii(), letters.escape_ascii());
-        report.print_line(&format!("replaced: the target's {SETTING_NAME} {own}, with the backup's {letters}"));
+    let own = reply.field(SETTING_NAME).map_or(&[][..], Value::bytes);
+    let known = Vec::from_iter(letters.iter().chain(own).copied().filter(|letter| Setting::parse(&[*letter]).is_ok()));
+    let Some(both) = Setting::parse(&known).ok().filter(|both| Some(*both) != Setting::parse(own).ok()) else {
+        return Ok(());
+    };
+    if keeps_own && !own.is_empty() {
+        let own = own.escape_ascii();
+        report.existing_extra(&format!("setting {own}. To add the backup's, send CONFIG SET {SETTING_NAME} '{both}'"));
+        return Ok(());
     }
-    Ok(())
+    report.print_line(&format!("setting the target's {SETTING_NAME} to {both}"));
+    restore(writer, &[b"CONFIG", b"SET", SETTING_NAME.as_bytes(), both.to_string().as_bytes()])
 }
 
 /// Sends a request for which [`is_extra`] holds, after all earlier writes. The request is idempotent, so it is simply

@@ -152,12 +152,13 @@ impl Follower<'_, '_> {
             let mut scan = Scan::new(database.number);
             while let Some(mut names) = self.mirror.source.link.next_keys(&mut scan)? {
                 names.retain(|name| selection.matches(name));
-                let count = names.len();
+                let page = names.clone();
                 if !is_empty {
                     names = self.mirror.compare(database, names, Depth::Compare)?.into_keys().collect();
                 }
                 self.mirror.refresh(database, names)?;
-                report.advance(count, 0);
+                self.mirror.source.note_page(database, &page, &mut scan)?;
+                report.advance(page.len(), 0);
                 self.drain_names_if_many()?;
             }
             self.mirror.tracking.sync()?;

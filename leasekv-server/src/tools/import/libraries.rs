@@ -102,9 +102,7 @@ impl Libraries {
     /// Returns the source's libraries. The result is empty if the options leave libraries out, or if the source does
     /// not list them. Also updates `are_left_out`.
     fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<CodeByName, Error> {
-        // A running source cannot have `--existing`, which is only for backups, and `--into` needs `--database`. So
-        // this tests just for `--database` and `--match`.
-        let is_selected = source.selection().has_no_option_but_exclude();
+        let is_selected = source.selection().has_no_database_or_match();
         let count = source
             .link
             .ask_one(0, &[b"INFO", b"memory"])?
@@ -121,6 +119,9 @@ impl Libraries {
             Listed::All(_) | Listed::TooLargeOrMalformed => "left out: the source's libraries of functions".to_owned(),
             Listed::Refused(problem) | Listed::UnknownCommand(problem) if !self.copied.is_empty() => {
                 return Err(format!("the source no longer lists its libraries: {problem}").into());
+            }
+            Listed::Refused(problem) | Listed::UnknownCommand(problem) if is_selected && count.is_some() => {
+                return Err(format!("the source has libraries, but FUNCTION LIST fails: {problem}. {ONLY_KEYS}").into());
             }
             Listed::Refused(problem) | Listed::UnknownCommand(problem) => {
                 format!("libraries of functions are not copied, because FUNCTION LIST fails: {problem}")
@@ -158,7 +159,7 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
     match error.strip_prefix("ERR Library '").and_then(|rest| rest.strip_suffix("' already exists")) {
         Some(name) => match list(writer.target_after_batch()?, &[b"LIBRARYNAME", name.as_bytes()])? {
             Listed::All(present) if present.values().any(|it| it == text) => {}
-            _ => report.existing_library(name),
+            _ => report.existing_extra(&format!("library {name}, which differs from the backup's")),
         },
         None => report.lose_library(&what, &error),
     }

@@ -239,11 +239,14 @@ pub(super) struct Scan {
     pub listed: u64,
     /// An upper bound on the number of keys that the server visited but did not return, because they had expired.
     pub max_hidden: u64,
+    /// The number of listed keys that were copied and are no hashes, if the caller has counted them.
+    pub non_hashes: u64,
 }
 
 impl Scan {
     pub(super) fn new(database: usize) -> Scan {
-        Scan { database, cursor: Some(b"0".to_vec()), count: FIRST_KEYS_PER_SCAN, listed: 0, max_hidden: 0 }
+        let cursor = Some(b"0".to_vec());
+        Scan { database, cursor, count: FIRST_KEYS_PER_SCAN, listed: 0, max_hidden: 0, non_hashes: 0 }
     }
 }
 

@@ -36,7 +36,7 @@
 //! | `verdict` | decides whether both sides are equal; no I/O |
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
-//! | `compatibility` | warns of settings and commands that the target lacks |
+//! | `compatibility` | warns of eviction and of commands that the target lacks |
 //! | `ownership` | distinguishes the keys of an unfinished import from those of other clients |
 //! | `open_value` | whether the value of a backup that is being written is complete; no I/O |
 //! | `staging` | restores each key of a backup atomically, and overwrites no client's key; no I/O |
@@ -91,6 +91,7 @@ mod url;
 mod verdict;
 mod writer;
 
+use crate::redis::{glob, keyspace::events::SETTING_NAME};
 use error::Error;
 use eviction::SuspectedLoss;
 use libraries::Libraries;
@@ -101,7 +102,7 @@ use origin::Origin;
 use report::Report;
 pub(crate) use restoring::BackupFile;
 use restoring::restore;
-use selection::NOTHING_SELECTED;
+use selection::{NOTHING_SELECTED, name_misses};
 use source::Source;
 pub(crate) use target::Destination;
 use tracking::Tracking;
@@ -133,7 +134,7 @@ pub(crate) fn run(
 /// # Errors
 ///
 /// An error message: a side fails, the target has other data, a key was not carried over, the sides differ, or the
-/// options select none of the source's keys.
+/// options, or one of the patterns, select none of the source's keys.
 pub(crate) fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
     copy(origin, destination).map_err(|error| error.problem)
 }
@@ -172,7 +173,7 @@ fn transfer<'a>(
 ) -> Result<String, Error> {
     let (selection, scope) = (&origin.selection, origin.selection.scope());
     let unfinished = |error: Error| error.unfinished(selection);
-    compatibility::warn(source, destination, report)?;
+    compatibility::warn(source, report)?;
     let other_databases = source.other_databases()?;
     for omission in selection.omissions(&other_databases) {
         report.print_line(&format!("left out: {omission}"));
@@ -191,6 +192,13 @@ fn transfer<'a>(
         // Store the source's eviction counter in the marker, so that a later run can detect evictions since now.
         if !writer.is_continuing() {
             writer.set_note(source.eviction.note());
+        }
+        match compatibility::setting(source, SETTING_NAME)? {
+            letters if letters.is_empty() => {}
+            letters if selection.has_no_database_or_match() => {
+                extras::add_setting(letters.as_bytes(), false, &mut writer, report)?;
+            }
+            letters => report.leave_out(&format!("the source's {SETTING_NAME} {letters}")),
         }
         let mut libraries = Libraries::default();
         equalize(source, &mut writer, &mut libraries)?;
@@ -225,5 +233,12 @@ fn transfer<'a>(
     if keys == 0 && may_omit_keys {
         return Err(NOTHING_SELECTED.into());
     }
-    Ok(report.summary(keys))
+    // The target now has exactly the selected keys.
+    let mut unused = selection.patterns.clone();
+    ownership::for_each_key(writer.target_after_batch()?, scope, |_, _, key| {
+        unused.retain(|pattern| !glob::matches(pattern.as_bytes(), key));
+        Ok(!unused.is_empty())
+    })?;
+    let summary = report.summary(keys);
+    if unused.is_empty() { Ok(summary) } else { Err((summary + &name_misses(unused)).into()) }
 }

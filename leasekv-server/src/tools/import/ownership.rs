@@ -142,7 +142,7 @@ pub(super) fn check(target: &mut Target, scope: Range<usize>, report: &Report) -
 }
 
 /// Visits the target's keys other than the marker, until `visit` returns `false`.
-fn for_each_key(
+pub(super) fn for_each_key(
     target: &mut Target,
     scope: Range<usize>,
     mut visit: impl FnMut(&mut Target, usize, &[u8]) -> Result<bool, Error>,

@@ -145,6 +145,9 @@ pub(super) enum Step {
     },
     /// The TTLs of the hash fields that the previous step has read.
     FieldTtls(TtlCommand, Vec<Bytes>),
+    /// The TTLs of the set members that the previous step has read. The target has no such TTLs, so a set with one
+    /// cannot be copied.
+    MemberTtls(Vec<Bytes>),
     /// The length of a long string, to check it against the target's limit for values.
     StringLength,
     /// The number of elements in a collection.
@@ -282,6 +285,11 @@ impl Query {
             Step::Set { cursor } => to.push(&[b"SSCAN", name, cursor, b"COUNT", digits]),
             Step::Hash { cursor } => to.push(&[b"HSCAN", name, cursor, b"COUNT", digits]),
             Step::FieldTtls(timing, names) => fields::request(&[timing.command(), name], names, |it| to.push(it)),
+            Step::MemberTtls(members) => {
+                let count = first.format(members.len()).as_bytes();
+                let start = [&b"SPTTL"[..], name, b"MEMBERS", count].into_iter();
+                to.push(&Vec::from_iter(start.chain(members.iter().map(Vec::as_slice))));
+            }
             Step::StringLength => to.push(&[b"STRLEN", name]),
             Step::Length => key.ask_length(to),
             Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
@@ -314,7 +322,7 @@ impl Query {
                     _ => (Part::Fields(fields::pair(words)), next.map(|cursor| Step::Hash { cursor })),
                 }
             }
-            Step::FieldTtls(..) => unreachable!("only its reading has the fields"),
+            Step::FieldTtls(..) | Step::MemberTtls(_) => unreachable!("its reading handles TTLs"),
             Step::StringLength if reply.integer() > Some(MAX_VALUE_BYTES as i64) => {
                 return Err(Failure::unsupported("its value has more than 16 MiB"));
             }
@@ -417,6 +425,8 @@ pub(super) enum Depth {
 pub(super) struct ReadOptions {
     /// How to read the TTLs of hash fields; `None` if no field has one.
     pub field_ttls: Option<TtlCommand>,
+    /// Whether to read the TTLs of set members.
+    pub member_ttls: bool,
     pub depth: Depth,
 }
 
@@ -529,7 +539,7 @@ impl Reading {
                 Some(self.bytes.unwrap_or(usize::MAX).saturating_sub(*from).min(query.part_bytes) + SPARE_BYTES)
             }
             Step::StringLength | Step::Length => Some(SPARE_BYTES),
-            Step::FieldTtls(_, names) => Some(names.len() * SPARE_BYTES),
+            Step::FieldTtls(_, names) | Step::MemberTtls(names) => Some(names.len() * SPARE_BYTES),
             // A few elements may make up most of a collection, so assume that the reply has all of it. The factor 2
             // allows for RESP being less compact than the stored value.
             _ => Some(self.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
@@ -549,12 +559,16 @@ impl Reading {
 
     /// Processes the reply to the last query, and schedules the steps that follow from it. Returns the part that was
     /// read. Returns `None` if the query must be repeated with fewer elements, if the TTLs of the fields must be read
-    /// first, or if the source has refused to report a length that is not needed.
+    /// first, if it was for the TTLs of members, or if the source has refused to report a length that is not needed.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
         if let Step::FieldTtls(timing, names) = &query.step {
             let expiries = or_failure(fields::numbers(&reply, names.len()), &reply)?;
             let fields = std::mem::take(&mut self.fields);
             return Ok(Some(Part::Fields(fields::with_ttls(fields, &expiries, *timing, arrival))));
+        }
+        if let Step::MemberTtls(members) = &query.step {
+            let has_ttls = or_failure(fields::numbers(&reply, members.len()), &reply)?.iter().any(|ms| *ms >= 0);
+            return if has_ttls { Err(Failure::unsupported("its members have TTLs")) } else { Ok(None) };
         }
         let element_bytes = arrival.bytes.div_ceil(self.count);
         // Later elements may be larger than these, so the mean size of all elements counts too. That mean says nothing
@@ -595,6 +609,9 @@ impl Reading {
             (Step::String(0), Part::String(text)) if !self.is_done() || self.bytes > Some(text.len()) => {
                 self.steps.push(Step::StringLength);
             }
+            (Step::Set { .. }, Part::Words(members)) if self.options.member_ttls && !members.is_empty() => {
+                self.steps.push(Step::MemberTtls(members.clone()));
+            }
             (Step::Length, &Part::Length(length)) => self.length = length.try_into().ok().and_then(NonZeroUsize::new),
             (Step::Consumers { .. }, _) => self.group_bytes = self.group_bytes.saturating_add(part.bytes()),
             (_, Part::Groups(groups)) => {
@@ -623,7 +640,7 @@ mod tests {
 
     /// The requests that read `key` in parts of 1,000 bytes, given each reply and its size, and then any failure.
     fn requests(key: &Key, replies: Vec<(Value, usize)>) -> Vec<String> {
-        let mut reading = Reading::new(key, ReadOptions { field_ttls: None, depth: Depth::Copy });
+        let mut reading = Reading::new(key, ReadOptions { field_ttls: None, member_ttls: false, depth: Depth::Copy });
         let (mut replies, mut lines) = (replies.into_iter(), Vec::new());
         while let Some(query) = reading.next_query(1_000) {
             let mut encoded = Requests::default();

@@ -64,8 +64,8 @@ struct State {
     kept: (u64, &'static str),
     /// Whether the target keeps function libraries that the source may have lost in a restart.
     keeps_libraries: bool,
-    /// Whether the target keeps a library that differs from a backup's.
-    has_existing_library: bool,
+    /// Whether the target keeps a library or a setting that differs from a backup's.
+    has_existing_extra: bool,
     /// Whether the target has refused a library of a backup.
     has_lost_library: bool,
     /// The number of keys that the source counts in `DBSIZE`, but that its `SCAN` did not return.
@@ -233,14 +233,14 @@ impl Report {
         self.print_within_limit(count.unwrap_or(0), line);
     }
 
-    /// Reports a library that was not restored because the target has another one of that name.
-    pub(super) fn existing_library(&self, name: &str) {
-        self.state.borrow_mut().has_existing_library = true;
-        self.print_line(&format!("kept: the target's library {name}, which differs from the backup's"));
+    /// Reports a library or a setting that was not restored because the target has another one of that name.
+    pub(super) fn existing_extra(&self, what: &str) {
+        self.state.borrow_mut().has_existing_extra = true;
+        self.print_line(&format!("kept: the target's {what}"));
     }
 
-    pub(super) fn has_existing_library(&self) -> bool {
-        self.state.borrow().has_existing_library
+    pub(super) fn has_existing_extra(&self) -> bool {
+        self.state.borrow().has_existing_extra
     }
 
     pub(super) fn differs(&self, database: usize, key: &[u8], how: &str) {

@@ -4,9 +4,9 @@
 //! sends its requests to the [`Writer`]. Clients may write meanwhile, so the keys are restored through [`staging`],
 //! which builds each value in a temporary key and renames it.
 //!
-//! Besides keys, a backup has [`extras`]: scripts, function libraries and the setting for keyspace notifications. The
-//! scripts and the setting are restored only without options. Libraries that the target lacks are also loaded if only
-//! `--existing` is given.
+//! Besides keys, a backup has [`extras`]: scripts, function libraries and the setting for keyspace notifications. They
+//! belong to no database, so they are restored only if neither `--database` nor `--match` is given. A library or a
+//! setting that the target has is never replaced.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
@@ -15,22 +15,22 @@ use super::error::Error;
 use super::open_value::OpenValue;
 use super::ownership::Fingerprint;
 use super::report::{Report, counted};
-use super::selection::{Existing, NOTHING_SELECTED, Selection};
+use super::selection::{Existing, NOTHING_SELECTED, Selection, name_misses};
 use super::target::{Destination, Target, require_log_version};
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
-use crate::redis::find;
+use crate::redis::{find, glob};
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
 
 /// The most passes over a backup in one run. A further pass repeats the values whose replies were lost.
 const MAX_PASSES: usize = 5;
-/// How a restore without options ends if it has kept keys or libraries.
+/// How a restore without `--existing keep` ends if it has kept keys, libraries or the setting.
 const KEPT_ADVICE: &str = "\
-The backup's copy of what is named as `kept` is not restored, because a client has written that meanwhile. Even an idle \
-worker's empty stream counts, or a counter that has begun again. All else is restored. Add one of these to the command, \
-with a --match for each such key:
+The backup's copy of what is named as `kept` is not restored, because a client has written that. Even an idle worker's \
+empty stream counts, or a counter that has begun again. All else is restored. Run the command with one of these \
+instead of its options for keys, with a --match for each such key:
   to replace it, and lose what clients have written:  --database N --match KEY --existing replace
   to merge it, from a copy in the empty database M:   --database N --match KEY --into M
 KEY is a pattern, so escape any of *?[\\ in a name with a backslash. To replace a library, send FUNCTION DELETE NAME, and \
@@ -72,10 +72,11 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
     });
     let summary = restored.map_err(|error: Error| error.unfinished(selection))?;
     // The marker is gone by now, so that the commands in the advice are accepted.
-    let has_kept = writer.staging().has_kept_keys() || report.has_existing_library();
-    match has_kept && selection.has_no_option_but_exclude() {
-        true => Err(format!("{summary}{KEPT_ADVICE}").into()),
-        false => Ok(summary),
+    let has_kept = writer.staging().has_kept_keys() || report.has_existing_extra();
+    let advice = if has_kept && selection.existing != Some(Existing::Keep) { KEPT_ADVICE } else { "" };
+    match backup.misses + advice {
+        problems if problems.is_empty() => Ok(summary),
+        problems => Err(format!("{summary}{problems}").into()),
     }
 }
 
@@ -90,6 +91,8 @@ struct Backup<'a> {
     selected: u64,
     /// Whether a selected stream has entries that `XNACK` has released.
     has_released_entries: bool,
+    /// The result of [`name_misses`].
+    misses: String,
 }
 
 /// The result of reading a whole backup. Comparing the results of both passes detects a file that has changed.
@@ -147,10 +150,11 @@ impl<'a> Backup<'a> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
         let (mut last, mut is_scattered, mut has_released_entries) = (None, false, false);
+        // The patterns that have selected no key so far, and those that are the name of a key which they leave out.
+        let (mut unused, mut literal) = (selection.patterns.clone(), Vec::new());
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
-                // Note whether the backup has extras that any option leaves out.
-                has_extras |= request.words[0] != b"FUNCTION" || !selection.has_no_database_or_match();
+                has_extras = true;
             } else {
                 // Staging builds one key at a time, so all requests for a key must be consecutive.
                 let key = Some(Fingerprint::of(request.database, request.key));
@@ -159,8 +163,11 @@ impl<'a> Backup<'a> {
             has_released_entries |= request.words[0] == b"XNACK" && request.is_selected(selection);
             if request.is_first() && request.is_selected(selection) {
                 selected += 1;
+                unused.retain(|pattern| !glob::matches(pattern.as_bytes(), request.key));
             } else if let Some(keys) = left_out.get_mut(request.database).filter(|_| request.is_first()) {
                 *keys += 1;
+                let is_named = |pattern: &&String| pattern.as_bytes() == request.key && !selection.matches(request.key);
+                literal.extend(selection.patterns.iter().find(is_named).cloned());
             }
             Ok(())
         });
@@ -176,14 +183,14 @@ impl<'a> Backup<'a> {
         for (database, keys) in left_out.into_iter().enumerate().filter(|(_, keys)| *keys > 0) {
             report.print_line(&format!("left out: {} of database {database}", counted(keys, "key")));
         }
-        if has_extras && !selection.has_no_option_but_exclude() {
-            let libraries = if selection.has_no_database_or_match() { "" } else { ", and any libraries" };
-            report.print_line(&format!("left out: the backup's scripts and settings{libraries}"));
+        if has_extras && !selection.has_no_database_or_match() {
+            report.print_line("left out: the backup's scripts and settings, and any libraries");
         }
-        if selected == 0 && contents.keys > 0 && !selection.has_no_database_or_match() {
-            return Err(NOTHING_SELECTED.into());
+        let misses = name_misses([unused, literal].concat());
+        if selected == 0 && !selection.has_no_database_or_match() {
+            return Err(format!("{misses}{NOTHING_SELECTED}").into());
         }
-        Ok(Backup { file, shown, contents, selection, selected, has_released_entries })
+        Ok(Backup { file, shown, contents, selection, selected, has_released_entries, misses })
     }
 
     /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted
@@ -249,14 +256,9 @@ impl<'a> Backup<'a> {
     /// Sends a request if it is one of the [`extras`], and the options include it.
     fn restore_extra(&self, words: &[&[u8]], writer: &mut Writer, report: &Report) -> Result<(), Error> {
         match *words {
-            [b"FUNCTION", .., text] if self.selection.has_no_database_or_match() => {
-                libraries::load_if_missing(text, writer, report)
-            }
-            _ if !extras::is_extra(words) || !self.selection.has_no_option_but_exclude() => Ok(()),
-            [b"CONFIG", .., letters] => {
-                extras::report_other_setting(writer, letters, report)?;
-                extras::restore(writer, words)
-            }
+            _ if !extras::is_extra(words) || !self.selection.has_no_database_or_match() => Ok(()),
+            [b"FUNCTION", .., text] => libraries::load_if_missing(text, writer, report),
+            [b"CONFIG", .., letters] => extras::add_setting(letters, true, writer, report),
             _ => extras::restore(writer, words),
         }
     }

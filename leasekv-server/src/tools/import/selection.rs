@@ -2,6 +2,7 @@
 //!
 //! The *source* is the Redis or backup that is copied, and the *target* is the cluster that receives the keys.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use clap::{Args, ValueEnum};
@@ -13,8 +14,8 @@ use crate::redis::glob;
 /// database of `--into`, or else in database 0.
 pub(super) const MARKER: &str = "leasekv:import";
 
-/// The error if the options leave out all keys of the source, which is most likely a mistake.
-pub(super) const NOTHING_SELECTED: &str = "the source has keys, but the options select none of them. Nothing was imported. Check them against what is left out";
+/// The error if the options select no key, which is most likely a mistake.
+pub(super) const NOTHING_SELECTED: &str = "if the source has keys, the options select none of them. Nothing was imported. Check them against what is left out";
 
 /// What happens to a key that exists in both the backup and the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -49,11 +50,6 @@ fn database(text: &str) -> Result<usize, String> {
 }
 
 impl Selection {
-    /// Whether no option but `--exclude` is given.
-    pub(super) fn has_no_option_but_exclude(&self) -> bool {
-        self.has_no_database_or_match() && self.existing.is_none()
-    }
-
     /// Whether neither `--database` nor `--match` is given. `--exclude` may still leave keys out.
     pub(super) fn has_no_database_or_match(&self) -> bool {
         self.database.is_none() && self.patterns.is_empty()
@@ -109,6 +105,12 @@ impl Selection {
     }
 }
 
+/// A line for each `--match` pattern that has missed what the operator meant, as `cart[7]` misses the key of that name.
+pub(super) fn name_misses(patterns: Vec<String>) -> String {
+    let problem = "selects no key, or not the key of that name. In a name, escape any of *?[\\ with a backslash";
+    BTreeSet::from_iter(patterns).iter().map(|pattern| format!("--match {pattern:?} {problem}\n")).collect()
+}
+
 fn matches_any(patterns: &[String], key: &[u8]) -> bool {
     patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
 }
@@ -151,8 +153,8 @@ mod tests {
         );
         let kinds = ["exclude=a", "match=a", "database=0", "existing=keep"].map(read);
         assert_eq!(
-            kinds.map(|it| (it.has_no_option_but_exclude(), it.has_no_database_or_match(), it.has_patterns())),
-            [(true, true, true), (false, false, true), (false, false, false), (false, true, false)]
+            kinds.map(|it| (it.has_no_database_or_match(), it.has_patterns())),
+            [(true, true), (false, true), (false, false), (true, false)]
         );
     }
 }

@@ -76,6 +76,8 @@ const MAX_PIPELINED: usize = 2_000;
 const MAX_DATABASES: usize = 1_024;
 /// A key for requests that only test whether a command is allowed.
 const PROBE: &[u8] = b"leasekv:probe";
+const UNREAD_TTLS: &str = "INFO counts TTLs of elements in keys that are no hashes. The target lacks such TTLs. Remove \
+    them, or add --exclude PATTERN";
 
 /// The error for a `FLUSHDB` or `FLUSHALL` at the source.
 pub(super) fn flushed() -> Error {
@@ -265,13 +267,16 @@ pub(super) struct Database {
     pub keys: Option<u64>,
     /// The number of keys that are known to have a TTL.
     expiring_keys: u64,
-    /// Whether its hashes may have fields with a TTL, which must then be read.
+    /// The number of keys in which elements have TTLs, as far as the source reports it. Redis goes on counting a hash
+    /// after `HPERSIST` or `HSET` has removed its last such TTL.
+    with_element_ttls: u64,
+    /// Whether hash fields or set members may have a TTL, which must then be read.
     pub has_field_ttls: bool,
 }
 
 impl Database {
     pub(super) fn empty(number: usize, into: usize) -> Database {
-        Database { number, into, keys: Some(0), expiring_keys: 0, has_field_ttls: false }
+        Database { number, into, keys: Some(0), expiring_keys: 0, with_element_ttls: 0, has_field_ttls: false }
     }
 }
 
@@ -342,6 +347,8 @@ pub(super) struct Source<'a> {
     field_timing: TtlCommand,
     /// Whether the source supports `HPTTL`.
     pub reports_field_ttls: bool,
+    /// Whether the source knows `SPTTL`, as Redis does from 8.12 on.
+    knows_spttl: bool,
     /// Whether the source supports `MEMORY USAGE`. This is assumed until it refuses the command.
     has_sizes: bool,
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
@@ -410,6 +417,8 @@ impl<'a> Source<'a> {
         let probe = link.ask_one(0, &[TtlCommand::Absolute.command(), PROBE, b"FIELDS", b"1", PROBE])?;
         let is_absolute = has_expiry_times && !matches!(probe, Value::Error(_));
         let field_timing = if is_absolute { TtlCommand::Absolute } else { TtlCommand::Relative };
+        let probe = link.ask_one(0, &[b"SPTTL", PROBE, b"MEMBERS", b"1", PROBE])?;
+        let knows_spttl = !probe.items().is_empty() || ErrorReply::parse(&probe.problem()) == ErrorReply::NoPermission;
         if let Value::Error(error) = link.ask_one(0, &[b"SCAN", b"0"])? {
             return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()).into());
         }
@@ -437,6 +446,7 @@ impl<'a> Source<'a> {
             has_expiry_times,
             field_timing,
             reports_field_ttls: false,
+            knows_spttl,
             has_sizes: true,
             budget_bytes,
             keys_at_start: None,
@@ -491,18 +501,18 @@ impl<'a> Source<'a> {
             let counts = listed.get(&number).into_iter().flat_map(|line| line.split(','));
             let count = |name: &str| counts.clone().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
             let (keys, expiring_keys) = (size.or(count("keys=")), count("expires=").unwrap_or(0));
-            let mut expiring =
-                counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
+            let with_element_ttls = count("subexpiry=").or(count("keys_with_volatile_items="));
             // Use the source's count of hashes with field TTLs. Without that count, assume that there are such hashes
             // if `HPTTL` works. If the source refuses both `INFO keyspace` and `HPTTL`, assume so too, unless it does
             // not know `HPTTL` at all.
-            let has_field_ttls = match expiring.next() {
+            let has_field_ttls = match with_element_ttls {
                 // With `--follow`, a client may set the first field TTL at any time.
-                Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.reports_field_ttls,
+                Some(count) => count > 0 || self.link.dialer.origin.is_followed && self.reports_field_ttls,
                 None => !is_unknown && (!is_listed || self.reports_field_ttls),
             };
             let into = self.selection().into.unwrap_or(number);
-            databases.push(Database { number, into, keys, expiring_keys, has_field_ttls });
+            let with_element_ttls = with_element_ttls.unwrap_or(0);
+            databases.push(Database { number, into, keys, expiring_keys, with_element_ttls, has_field_ttls });
         }
         Ok(databases)
     }
@@ -589,12 +599,28 @@ impl<'a> Source<'a> {
         self.check_eviction(0)
     }
 
+    /// Adds to [`Scan::non_hashes`] for a page of keys that were copied. That is needed only if elements have TTLs.
+    pub(super) fn note_page(&mut self, database: Database, page: &[Vec<u8>], scan: &mut Scan) -> Result<(), Error> {
+        let names =
+            page.iter().filter(|name| database.with_element_ttls > 0 && !self.report.is_lost(database.into, name));
+        scan.non_hashes +=
+            self.existing(database.number, names.cloned().collect(), |kind| kind != b"hash")?.len() as u64;
+        Ok(())
+    }
+
     /// Checks a finished scan against the database's key count, and reports a problem if `SCAN` listed fewer keys than
     /// the database had both before and after the scan. That happens behind a proxy that scans only one shard.
     ///
     /// `before` is the database as it was listed before the scan. Up to `changed` keys were created or deleted during
     /// the scan, and `SCAN` need not list those.
+    ///
+    /// Also fails if more keys have TTLs of elements than can be hashes. Some other keys that were copied must
+    /// then have TTLs that the import cannot read.
     pub(super) fn check_scan(&mut self, before: Database, scan: &Scan, changed: u64) -> Result<(), Error> {
+        let most_keys = before.keys.unwrap_or(u64::MAX).max(scan.listed).saturating_add(changed);
+        if before.with_element_ttls > most_keys.saturating_sub(scan.non_hashes) {
+            return Err(format!("in the source's database {}, {UNREAD_TTLS}", before.number).into());
+        }
         if before.keys <= Some(scan.listed) {
             return Ok(());
         }
@@ -642,7 +668,8 @@ impl<'a> Source<'a> {
         depth: Depth,
         mut visit: impl FnMut(Event) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let options = ReadOptions { field_ttls: database.has_field_ttls.then_some(self.field_timing), depth };
+        let field_ttls = database.has_field_ttls.then_some(self.field_timing);
+        let options = ReadOptions { field_ttls, member_ttls: self.knows_spttl && database.has_field_ttls, depth };
         let keys = self.look_up(database.number, names, &mut visit)?;
         let keys = self.measure(database.number, keys)?.into_iter();
         let mut unread: VecDeque<_> = keys

@@ -151,6 +151,7 @@ fn a_source_that_may_lack_keys_is_refused() {
 #[test]
 fn keys_go_to_the_selected_databases_or_are_named() {
     let written = "INFO all => a then a then rdb_changes_since_last_save:1";
+    let listed = &*format!("{FILLED}; 0: SCAN => [0 [k]]");
     for (source, target, given, expected) in [
         ("", FILLED, "", "imported 1 key; both sides are equal\n"),
         ("INFO => db15:keys=1; 15: SCAN => [0 [k]]", "", "", "<0: MSET k v, 15: MSET k v> & both sides are equal"),
@@ -160,8 +161,9 @@ fn keys_go_to_the_selected_databases_or_are_named() {
         ("", "5: DBSIZE => :2", "database=3 into=5", "<> & has 2 keys already in database 5"),
         ("", "15: DBSIZE => :1", "", "<> & has 1 key already. Nothing & !--existing"),
         ("", "", "match=x*", "<> & left out: the keys outside --match \"x*\" & failed & select none & !not finished"),
-        ("0: DBSIZE => :0; 0: SCAN => [0 []]", "", "match=x*", "<> & imported 0 keys"),
-        ("", FILLED, "match=x* match=k", "<0: MSET k v> & outside --match \"x*\" --match \"k\"; both sides are equal"),
+        ("0: DBSIZE => :0; 0: SCAN => [0 []]", "", "match=x*", "<> & failed: imported 0 keys & selects no key"),
+        ("", listed, "match=k* match=k", "<0: MSET k v> & outside --match \"k*\" --match \"k\"; both & !failed"),
+        ("", listed, "match=x* match=k", "<0: MSET k v> & failed & \"x*\" selects no key & !\"k\" selects"),
         (written, FILLED, "exclude=x*", "left out: the keys that match --exclude \"x*\"; both sides are equal"),
         ("INFO k => db0:keys=1", "", "database=2", "<> & left out: database 0\n & failed & select none"),
         ("INFO => -NOPERM no", "", "database=2", "<> & left out: database 0\n & failed & select none"),
@@ -199,21 +201,65 @@ fn the_marker_is_in_database_0_or_in_that_of_into() {
 
 #[test]
 fn what_the_target_lacks_is_named() {
-    let events = |letters: &str| format!("CONFIG GET notify => [notify-keyspace-events {letters}]");
     let commands = "INFO all => cmdstat_geoadd:calls=1, cmdstat_geopos:calls=0, cmdstat_get:calls=1, cmdstat_psync:calls=1, \
                     cmdstat_memory|purge:calls=1, cmdstat_bf.add:calls=10,";
     for (source, target, expected) in [
         ("INFO => maxmemory_policy:allkeys-lru", "", "has maxmemory-policy allkeys-lru"),
         ("CONFIG GET maxmemory-policy => [maxmemory-policy volatile-ttl]", "", "has maxmemory-policy volatile-ttl"),
         ("INFO => maxmemory_policy:noeviction", "", "!warning"),
-        (&events("Ex"), &events("''"), "CONFIG SET notify-keyspace-events 'xE'"),
-        (&events("Ex"), &events("AE"), "!warning"),
-        (&events("KE"), &events("''"), "!warning"),
-        (&events("x"), &events("''"), "!warning"),
         (commands, "", "the target lacks: BF.ADD, GEOADD. Check"),
     ] {
         assert_has(&import(&sides(STRING, source, target), ""), &format!("{expected} & {EQUAL}"));
     }
+}
+
+fn events(letters: &str) -> String {
+    format!("CONFIG GET notify => [notify-keyspace-events {letters}]")
+}
+
+/// The letters of each `CONFIG SET` that a server has got.
+fn settings(server: &Scripted) -> String {
+    Vec::from_iter(server.take("CONFIG SET").iter().filter_map(|it| it.rsplit(' ').next())).join(" ")
+}
+
+#[test]
+fn the_sources_notifications_are_added_to_the_targets_unless_keys_are_selected() {
+    for (source, target, given, set, expected) in [
+        ("Ex", "''", "", "xE", "notify-keyspace-events to xE"),
+        ("Exoc", "Kl", "exclude=x", "lxKE", "!warning"),
+        ("Ex", "AE", "", "", "!notify"),
+        ("''", "AE", "", "", "!notify"),
+        ("Ex", "''", "database=0", "", "left out: the source's notify-keyspace-events Ex; both"),
+    ] {
+        let sides = sides(STRING, &events(source), &format!("{}; {FILLED}", events(target)));
+        assert_has(&import(&sides, given), &format!("{expected} & {EQUAL}"));
+        assert_eq!(settings(&sides[1]), set, "{source} to {target}");
+    }
+    let sides = sides(STRING, &events("Ex"), "DBSIZE => :1");
+    assert_has(&import(&sides, ""), "is not empty");
+    assert_eq!(settings(&sides[1]), "");
+}
+
+#[test]
+fn a_set_whose_members_have_ttls_is_named_and_so_are_ttls_that_cannot_be_read() {
+    const COUNTED: &str = "INFO => db0:keys=1,subexpiry=1";
+    const NAMED: &str = "not carried over: \"k\" in database 0 & failed";
+    const UNREAD: &str = "failed: in the source's database 0, INFO counts TTLs of elements";
+    for (value, source, expected) in [
+        (SET, "SPTTL k MEMBERS 2 a b => [:-1 :5000]; SPTTL => [:-2]", &*format!("{NAMED} & members have TTLs")),
+        (SET, "SPTTL => -NOPERM no", NAMED),
+        (SET, "SPTTL k => [:-1 :-1]; SPTTL => [:-2]; DBSIZE => :2; 0: SCAN => [0 [k h]]; TYPE h => none", EQUAL),
+        (SET, "SPTTL => -ERR unknown command", UNREAD),
+        (SORTED_SET, "SPTTL => [:-2]", UNREAD),
+        (SORTED_SET, "INFO => db0:keys=1,keys_with_volatile_items=1", UNREAD),
+        // Redis still counts a hash whose last TTL `HPERSIST` has removed.
+        (&format!("HPEXPIRETIME k => [:-1 :-1]; {HASH}"), "", EQUAL),
+    ] {
+        assert_has(&import(&sides(value, &format!("{source}; {COUNTED}"), ""), ""), expected);
+    }
+    let sides = sides(SET, "INFO => db0:keys=1,subexpiry=0; SPTTL => [:-2]", "");
+    assert_has(&import(&sides, ""), EQUAL);
+    assert!(sides[0].take("SPTTL k").is_empty());
 }
 
 #[test]
@@ -225,12 +271,13 @@ fn libraries_are_copied_only_with_all_keys() {
         (LIBRARY, LIBRARY, "exclude=x", "copied the library a & both sides are equal"),
         (LIBRARY, "", "", "differ in the library a"),
         (LIBRARY, "FUNCTION LOAD => -ERR no", "", "the target refuses the library & --match '*'"),
-        (LIBRARY, "", "match=*", LEFT_OUT),
+        (LIBRARY, "0: SCAN => [0 [k]]", "match=*", LEFT_OUT),
         (LIBRARY, "", "database=0", LEFT_OUT),
         ("FUNCTION => -NOPERM no", "", "", LEFT_OUT),
         ("FUNCTION => -NOPERM no; INFO => number_of_libraries:0", "", "", "!left out & both sides are equal"),
         ("FUNCTION => -ERR unknown command", "", "", "!left out & both sides are equal"),
-        ("FUNCTION => -ERR unknown command; INFO => number_of_libraries:1", "", "", LEFT_OUT),
+        ("FUNCTION => -ERR unknown command; INFO => number_of_libraries:1", "", "", "failed: the source has libraries"),
+        ("FUNCTION => -NOPERM no; INFO => number_of_libraries:1", "", "database=0", LEFT_OUT),
         ("", LIBRARY, "", "!library & both sides are equal"),
     ] {
         assert_has(&import(&sides(STRING, source, &format!("{target}; {FILLED}")), given), expected);
@@ -293,7 +340,15 @@ fn a_backup_is_restored_as_the_options_say() {
         (TWO, "", "database=2", "<2: SET b 2 NX, 2: DEL NEW> & left out: 1 key of database 0"),
         (TWO, "", "database=0 into=3", "<3: SET a 1 NX, 3: DEL NEW> & restored 1 key\n"),
         (TWO, "0: SET a => nil", "", "kept: \"a\" & failed: restored 1 key; kept 1 key & --into M & !not finished"),
-        (TWO, "0: SET a => nil", "database=0", "kept: \"a\" & !failed"),
+        (TWO, "0: SET a => nil", "database=0", "kept: \"a\" & failed: restored 0 keys; kept 1 key"),
+        (TWO, "0: SET a => nil", "match=?", "kept: \"a\" & failed: restored 1 key; kept 1 key"),
+        (TWO, "3: SET a => nil", "database=0 into=3", "kept: \"a\" & failed: restored 0 keys; kept 1 key"),
+        (TWO, "", "match=a match=x", "SET a 1 & failed: restored 1 key\n--match \"x\" selects no key & !not finished"),
+        (TWO, "", "database=0 match=a match=b", "SET a 1 & failed & --match \"b\" selects no key"),
+        (TWO, "", "match=a match=?", "restored 2 keys\n & !failed"),
+        ("SET c7 1, SET c[7] 2", "", "match=c[7]", "failed & \"c[7]\" selects no key, or not the key of that name"),
+        ("SET c7 1, SET c[7] 2", "", "match=c\\[7]", "<0: SET c[7] 2 NX, 0: DEL & !failed"),
+        ("SELECT 0", "", "database=0 existing=keep", "<> & failed & select none"),
         (TWO, "EVAL => -ERR no", "", "failed: the target refuses the writes"),
         (
             TWO,
@@ -333,15 +388,30 @@ fn a_backup_is_restored_as_the_options_say() {
         ("SET a 1, SET b 1, APPEND a 2", "", "database=0", "<> & do not follow each other"),
         ("SET a 1, SET b 1, APPEND a 2", "", "", "<> & do not follow each other & redis-cli --pipe"),
         (EXTRAS, "SCRIPT => -ERR no", "", "the target refuses a script"),
-        (
-            EXTRAS,
-            "SCRIPT => -ERR no",
-            "existing=keep",
-            "restored the library & scripts and settings\n & restored 1 key\n",
-        ),
         (EXTRAS, "", "match=*", "!restored the library & and any libraries"),
     ] {
         assert_has(&restore(requests, &Scripted::new(target), given), expected);
+    }
+}
+
+#[test]
+fn a_restore_of_all_keys_loads_the_scripts_and_replaces_no_setting() {
+    const BACKUP: &str = "SCRIPT LOAD s, CONFIG SET notify-keyspace-events xE, SET a 1";
+    const KEPT: &str = "kept: the target's setting lK & CONFIG SET notify-keyspace-events 'lxKE'";
+    for (own, given, scripts, set, expected) in [
+        ("''", "", 1, "xE", "!failed"),
+        ("''", "existing=keep", 1, "xE", "!left out & !failed"),
+        ("''", "existing=replace", 1, "xE", "!left out & !failed"),
+        ("AE", "", 1, "", "!kept & !failed"),
+        ("lK", "", 1, "", &*format!("{KEPT} & failed")),
+        ("lK", "existing=replace", 1, "", &format!("{KEPT} & failed")),
+        ("lK", "existing=keep", 1, "", &format!("{KEPT} & !failed")),
+        ("''", "database=0", 0, "", "left out: the backup's scripts and settings & !failed"),
+    ] {
+        let target = Scripted::new(&events(own));
+        assert_has(&restore(BACKUP, &target, given), expected);
+        let loaded = target.state().requests.iter().filter(|it| it.ends_with("SCRIPT LOAD s")).count();
+        assert_eq!((loaded, &*settings(&target)), (scripts, set), "{own} {given}");
     }
 }
 

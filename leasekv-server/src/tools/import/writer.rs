@@ -350,6 +350,7 @@ impl<'a> Writer<'a> {
             "{} from {source}",
             if is_continuing { "continuing the import" } else { "importing" }
         ));
+        let may_be_in_use = selection.existing.is_some() || !selection.has_no_database_or_match();
         let mut writer = Writer {
             target,
             marks: Marks { run: rand::random(), source, number: 0 },
@@ -358,7 +359,7 @@ impl<'a> Writer<'a> {
             is_continuing,
             staging,
             value: None,
-            batch_requests: if selection.has_no_option_but_exclude() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
+            batch_requests: if may_be_in_use { SHORT_BATCH_REQUESTS } else { BATCH_REQUESTS },
             is_rewriting: false,
             refused: None,
             report,

@@ -169,10 +169,12 @@ fn patterns_add_up_and_an_import_that_selects_nothing_fails() {
         };
         copy("--database 0", 1, &["left out", "database 2", "the options select none of them"]);
         copy("--match x*", 1, &["left out", "the options select none of them"]);
-        copy("--match a* --match b*", 0, &["left out", " 2 keys"]);
-        let mut client = target.client(0);
-        assert_eq!([0, 2].map(|database| strings(&mut client, database)), ["", "a=1 b=2"]);
-        send(&mut client, "FLUSHALL");
+        for (more, status, said) in [("", 0, "left out"), (" --match c[7]", 1, "--match \"c[7]\" selects no key")] {
+            copy(&format!("--match a* --match b*{more}"), status, &[said, " 2 keys"]);
+            let mut client = target.client(0);
+            assert_eq!([0, 2].map(|database| strings(&mut client, database)), ["", "a=1 b=2"]);
+            send(&mut client, "FLUSHALL");
+        }
     }
 }
 
@@ -211,7 +213,7 @@ fn writes_during_a_restore_are_kept_through_a_failover() {
     send(&mut client, "RPUSH 5 newer; LPOP 0; SELECT 0; FLUSHDB");
     cluster.kill(cluster.leader());
     proxy.reset();
-    running.expect(0, &["waiting for the target", "kept: \"5\" in database 9"]);
+    running.expect(1, &["waiting for the target", "kept: \"5\" in database 9"]);
     assert_eq!(lengths(&mut cluster.leader_client()), [ELEMENTS - 1, ELEMENTS, ELEMENTS, ELEMENTS, ELEMENTS, 1]);
 }
 
@@ -299,7 +301,8 @@ fn missing_libraries_are_loaded_and_none_is_replaced() {
         // Once the cause is removed, another run adds the library, and writes no key again.
         assert_eq!(client.submit(&["SET", "first", "newer", "GET"]), Value::bulk("kept"));
         send(&mut client, "FUNCTION DELETE other");
-        run(&mut restore(&file, at, mode), 0, &["restored the library \"#!lua name=moved"]);
+        let said = ["restored the library \"#!lua name=moved", "changed, which differs", "setting xE"];
+        run(&mut restore(&file, at, mode), mode.ends_with("replace").into(), &said);
         assert_eq!(strings(&mut client, 0), "first=newer");
         let setting = client.submit(&["CONFIG", "GET", "notify-keyspace-events"]);
         assert_eq!(setting, Value::List(["notify-keyspace-events", "xE"].map(Value::bulk).into()));

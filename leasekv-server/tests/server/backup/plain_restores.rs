@@ -41,7 +41,7 @@ fn what_clients_write_meanwhile_is_kept_and_can_be_merged_or_replaced() {
     send(&mut client, "RPUSH jobs new; INCR count; SET lock new; INCR first; CONFIG SET notify-keyspace-events xE");
     send(&mut client, "SELECT 3; XGROUP CREATE events workers $ MKSTREAM; SELECT 0");
     proxy.throttle(0);
-    let said = running.expect(1, &["restored 18 keys; kept 4 keys", "--existing replace", "--into M", "events xE"]);
+    let said = running.expect(1, &["restored 18 keys; kept 4 keys", "--existing replace", "--into M", "setting xE"]);
     for (key, database) in [("jobs", 0), ("count", 0), ("lock", 0), ("events", 3)] {
         assert_eq!(said.matches(&format!("kept: \"{key}\" in database {database}")).count(), 1, "{said}");
     }
@@ -49,7 +49,7 @@ fn what_clients_write_meanwhile_is_kept_and_can_be_merged_or_replaced() {
     assert_eq!(values, Value::List(["2", "1", "new", "1"].map(Value::bulk).into()));
     assert_eq!(client.submit(&["KEYS", "leasekv*"]), Value::List(Vec::new()));
     let backup = String::from_utf8_lossy(&cluster.dump(0)).into_owned();
-    assert!(backup.contains("return(1)") && backup.contains("\r\nAKE\r\n") && !backup.contains("redis.call"));
+    assert!(backup.contains("return(1)") && backup.contains("\r\nxE\r\n") && !backup.contains("redis.call"));
 
     for line in block(PAGE, "--match count").lines() {
         let options = line.split_once(".conf").expect("an import").1;
