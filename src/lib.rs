@@ -31,7 +31,7 @@
 //!
 //! **To read the replica, begin with [`consensus`]**, which explains the algorithm, and go on to [`kv`] and
 //! [`replica`]. The folder `storage` is optional, and the folder `checking` only checks; the course needs neither.
-//! `docs/code/architecture.md` follows a put and an election through the code.
+//! `docs/code/replica.md` follows a put, a get and an election through the code.
 
 pub mod consensus;
 pub mod course;

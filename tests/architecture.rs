@@ -278,19 +278,19 @@ fn a_use_of_a_later_file_is_found_however_it_is_written() {
     }
 }
 
-/// The tables "The way of …" in `docs/code/architecture.md` name source files, each followed by some of its
-/// functions. Checks that those files really define these functions.
+/// In the pages on the code, a column "where" names source files, each followed by some of its functions. Checks that
+/// those files really define these functions. The replica's page may name only the replica's files.
 #[test]
-fn the_tour_names_real_files_and_functions() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+fn the_pages_on_the_code_name_real_files_and_functions() {
+    assert_functions_exist(include_str!("../docs/code/replica.md"), "src");
+    assert_functions_exist(include_str!("../docs/code/server.md"), "leasekv-server/src");
+}
+
+fn assert_functions_exist(page: &str, package: &str) {
     let mut sources = Vec::new();
-    for package in ["src", "leasekv-server/src"] {
-        collect_files(&root.join(package), &mut sources);
-    }
-    let page = include_str!("../docs/code/architecture.md");
-    let (_, tour) = page.split_once("## The way of a put").expect("the start");
-    let (tour, _) = tour.split_once("## Departures").expect("the end");
-    let places = tour.lines().filter_map(|row| row.split('|').nth(1));
+    collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(package), &mut sources);
+    let tables = page.split("\n\n").filter(|block| block.starts_with("| where |"));
+    let places = tables.flat_map(str::lines).filter_map(|row| row.split('|').nth(1));
     let (mut code, mut checked) = (String::new(), 0);
     for name in places.flat_map(|place| place.split('`').skip(1).step_by(2)) {
         if name.ends_with(".rs") {
@@ -303,7 +303,7 @@ fn the_tour_names_real_files_and_functions() {
             checked += 1;
         }
     }
-    assert!(checked > 20, "most of the tour is missing");
+    assert!(checked > 20, "most of the tables on {package} are missing");
 }
 
 /// Cargo builds only the test programs that the manifests name, and no file that is not a module of one of them.

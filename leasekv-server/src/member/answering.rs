@@ -11,7 +11,7 @@
 //!    [`Origin`], the component that tracks the requests which this member has forwarded. It recognizes those requests
 //!    and answers them.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

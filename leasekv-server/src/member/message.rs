@@ -1,7 +1,7 @@
 //! The messages that members exchange in addition to Raft's, mainly for [forwarding](super::forwarding) requests to the
 //! leader.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

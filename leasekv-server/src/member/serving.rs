@@ -5,7 +5,7 @@
 //! *standalone* port uses the *forwarded* path: the client's member passes the request to the leader.
 //! [`Member::decide`] has the routing rules, including those that make reads linearizable.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::sync::Arc;
 use std::time::Duration;

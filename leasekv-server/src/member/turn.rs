@@ -4,7 +4,7 @@
 //! [`Member::advance_timed`] lists the phases, and the reasons for their order. [`Member::deadline`] computes when the
 //! next turn is needed if no input arrives.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Read-only queries of a member's state, for the driver.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

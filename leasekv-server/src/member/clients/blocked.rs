@@ -7,7 +7,7 @@
 //! run a pop and its result, the list still shows the element. If every pop that saw an element ran, new clients would
 //! overtake those that have waited, and one push would cause a log write for each blocked client.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *waiter* is a blocking request, from its arrival to its reply. It exists only at the member to which its client
 //!   is connected, and is not replicated. A connection has at most one, because the server holds back its later

@@ -10,7 +10,7 @@
 //! A connection's requests must run in order. So this module counts each connection's unanswered requests on each path,
 //! which shows whether a new request has to wait behind earlier ones.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A forwarded request *runs at a log position* if it must wait until the log is applied up to the point that the
 //!   leader has given it. That is so for writes, and for the reads that must follow them.

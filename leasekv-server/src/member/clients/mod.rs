@@ -1,7 +1,7 @@
 //! The state that a member keeps for its clients: requests that wait, replies that the driver has not taken yet, and
 //! the keys that clients cache.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 //!
 //! | module | contents |
 //! | --- | --- |

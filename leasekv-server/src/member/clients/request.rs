@@ -1,6 +1,6 @@
 //! A client's request, and the connection that it came from.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::sync::Arc;
 

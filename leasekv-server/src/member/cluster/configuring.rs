@@ -1,6 +1,6 @@
 //! How the leader changes the cluster's configuration: the members, their addresses, and the lease duration.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *hand-over* is a transfer of the leadership to another voter, the *successor*.
 //! - The leader *probes* its followers by appending entries only to see which followers acknowledge them.

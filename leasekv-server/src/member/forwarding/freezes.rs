@@ -1,6 +1,6 @@
 //! Detects that this member was *frozen* for several seconds: its process was stopped, or its virtual machine paused.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 //!
 //! # Problem
 //!

@@ -1,6 +1,6 @@
 //! The leader's side of [forwarding](super): queues the origins' parcels, and chooses those for the next log entry.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 //!
 //! The choice must be fair, so that one member's clients cannot starve the others. Each origin has its own queue, and
 //! the queues are served round-robin. The leader is itself the origin for the clients of its standalone port. The

@@ -2,7 +2,7 @@
 //! closes its standalone port and fails `/ready`, so that its clients move to another member. In this module, *link*
 //! means the connections to the leader in both directions.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A follower sends *probes* to the leader, and the leader responds to each with an *echo*.
 //! - An echo is *late* after 1.5 s, and *overdue* after 5 s. Both limits grow with the load (see below).

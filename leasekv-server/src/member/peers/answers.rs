@@ -4,7 +4,7 @@
 //! member of another cluster with the same member IDs, must not do that, or a wrong address could stop a healthy
 //! cluster. So a stranger's response only makes that one connection fail.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - An *answer* is a peer's response to this member's handshake. It accepts or rejects this member.
 

@@ -1,6 +1,6 @@
 //! The [`Peers`] struct, its initialization from stored metadata, and its updates from the Raft state.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *handshake* is the first message on a connection between members. The peer's *answer* accepts or rejects it.
 

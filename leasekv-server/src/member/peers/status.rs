@@ -5,7 +5,7 @@
 //! the stamp of the member's original directory. An operator who has restored an old copy by mistake can therefore put
 //! the right directory back.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *failover* here is a voluntary transfer of the leadership to another voter.
 

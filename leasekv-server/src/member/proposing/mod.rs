@@ -7,7 +7,7 @@
 //! | `trying` | runs scripts and other expensive requests in a trial before they are logged |
 //! | `proposer` | decides when the leader creates a log entry, and what it holds |
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 mod proposer;
 mod serving;

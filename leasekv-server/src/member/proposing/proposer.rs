@@ -19,7 +19,7 @@
 //!
 //! The leader also creates entries without requests: to renew its lease, to expire keys, and to log the current time.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Serves blocked clients while the leader creates an entry.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 //!
 //! Redis serves a blocked client right after the request that makes its key ready, before any other request can take
 //! the element. To match that, the leader uses a trial for each write to a key on which one of its own clients has a

@@ -1,6 +1,6 @@
 //! Runs the requests for the next log entry in a trial, and turns the outcome into log entries.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - An entry is *in flight* from its creation until it is applied. The keyspace does not have its writes yet. To see
 //!   their effects, a trial can run those writes tentatively before its own requests. This is called *redoing* the

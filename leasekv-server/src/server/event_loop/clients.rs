@@ -1,7 +1,7 @@
 //! The rules by which the server disconnects clients: after a failover, when this member is cut off from the majority,
 //! when subscribers or client-side caches may have missed updates, and when client buffers use too much memory.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - To *end a session* is to close a connection after its pending replies are sent. [`close_now`] does not wait for
 //!   those replies.

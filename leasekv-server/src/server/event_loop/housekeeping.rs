@@ -1,7 +1,7 @@
 //! The checks that run once a second. They close connections that are dead or stalled, keep client-side caches from
 //! going stale, sample memory usage, follow the memory limit, and warn of unsafe options.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *tick* is one run of these checks. A *turn* is one iteration of the event loop.
 //! - A connection is *stalled* while it has unsent output and no bytes move in either direction. `stuck_since` holds

@@ -3,7 +3,7 @@
 //! A turn has three phases. `Input` waits for socket events, and passes requests and messages to the member. `Step`
 //! lets the member process them. `Output` sends Raft messages, queues disk writes, replies to clients, and runs timers.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - The [`Links`] are this server's outgoing connections to the other members.
 

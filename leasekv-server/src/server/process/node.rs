@@ -5,7 +5,7 @@
 //! thread. The node also derives the member's health from that state: whether it is ready, whether the cluster has a
 //! working leader, and whether this member is cut off from the majority.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A member is *ready* if it can serve clients and also counts towards a quorum, so that another member may be
 //!   stopped, as in a rolling upgrade.

@@ -22,7 +22,7 @@
 //! before such writes, and to blocked readers that a write wakes. If unread replies pile up to twice `--max-buffers`
 //! plus 32 MiB, the event loop disconnects the clients with the most unread data.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::time::Duration;
 

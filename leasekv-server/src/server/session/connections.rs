@@ -1,6 +1,6 @@
 //! The connections that were opened by clients and other members.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *slot* is a connection's place under one of the connection limits. It is unrelated to the connection's index in
 //!   the table, and to Redis Cluster's hash slots.

@@ -1,7 +1,7 @@
 //! The facts about the server on which the admission of a request depends. They are behind a trait, so that `admission`
 //! can be tested without a running server.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use super::client::Client;
 use super::commands::submitting;

@@ -9,7 +9,7 @@
 //! 4. No other running process is connected under the same member ID. Otherwise two processes could vote as one member.
 //! 5. The sender's data directory passes the checks in `member::peers`. For example, it must not be an outdated copy.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - The *hello* is the first frame from a member, with the sender's ID, cluster ID and password. The same frame also
 //!   holds a `Handshake`, which describes the sender's data directory.

@@ -23,7 +23,7 @@
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 mod admission;
 pub(crate) mod client;

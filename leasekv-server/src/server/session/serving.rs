@@ -7,7 +7,7 @@
 //! 4. The decision is carried out. A held request is not consumed: it stays in the input, and is parsed and decided
 //!    again when the client no longer has to wait.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - `ONCE token command` is leasekv's wrapper that runs a write at most once. A retry with the same token gets the
 //!   stored reply.

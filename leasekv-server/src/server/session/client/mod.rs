@@ -14,7 +14,7 @@
 //! | `wait` | its unanswered `WAIT` |
 //! | this one | [`Client`], which keeps the replies in order |
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *named user* is a user from `--users-file`.
 

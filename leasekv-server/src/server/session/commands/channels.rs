@@ -3,7 +3,7 @@
 //! When the leader changes, the server publishes the same messages as a Redis Sentinel. Sentinel clients then connect
 //! to the new leader, even if the old leader is frozen or cut off and has not closed their connections.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - An *announcement* is a Sentinel message about a change of leader, as opposed to a message from `PUBLISH`.
 //! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.

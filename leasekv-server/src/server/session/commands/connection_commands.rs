@@ -1,6 +1,6 @@
 //! Commands about client connections: `HELLO`, `RESET` and `CLIENT`.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

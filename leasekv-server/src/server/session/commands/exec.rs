@@ -4,7 +4,7 @@
 //! here first, and each is replaced in the transaction by its finished reply, in the internal form `ECHO "" reply`. The
 //! keyspace copies that reply to the right position in the result of `EXEC`.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - To *pack* a command is to encode it as the Raft log stores it.
 //! - *Tracking* is Redis' client-side caching (`CLIENT TRACKING`).

@@ -1,7 +1,7 @@
 //! The `INFO` command. It reports the Redis fields that have a meaningful value in this server, plus some that only
 //! leasekv has.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - `mode` is the value of `redis_mode` for this client: `standalone`, `cluster` or `sentinel`.
 

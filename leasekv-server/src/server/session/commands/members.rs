@@ -37,7 +37,7 @@
 //! learner sends `MOVE` if no entries have arrived from the leader, because the learner may have joined with a wrong
 //! address. In both requests, `cluster` is the sender's cluster ID, which must match the receiver's.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *checkpoint* is a log entry at which every member keeps a snapshot of its keys, so that all members are compared
 //!   at the same index.

@@ -30,7 +30,7 @@
 //! | `auditing` | logs who sent a flush, or a change of settings, functions or members |
 //! | `dispatch` | queues, submits or answers a request |
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 mod answering;
 mod auditing;

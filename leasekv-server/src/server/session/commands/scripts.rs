@@ -3,7 +3,7 @@
 //! The leader looks up the script of an `EVALSHA`. If the script is cached only at the client's member, for example
 //! because an `EVAL_RO` ran there, that member rewrites the request to `EVAL`.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use std::sync::Arc;
 

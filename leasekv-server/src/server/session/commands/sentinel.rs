@@ -7,7 +7,7 @@
 //! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
 //! would answer with a redirect, which only Redis Cluster clients understand.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use super::caller::Caller;
 use super::cluster::{self, NodeInfo};

@@ -5,7 +5,7 @@
 //! counts towards `--max-buffers` until the reply exists, so that a pipeline of short requests with long replies is
 //! slowed down before it exhausts the memory.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A request's *interest* says what the member must record for `CLIENT TRACKING` and `MONITOR` while it runs the
 //!   request.

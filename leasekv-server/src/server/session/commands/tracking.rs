@@ -1,7 +1,7 @@
 //! Client-side caching: `CLIENT TRACKING`, `CLIENT CACHING` and related commands, and the delivery of invalidation
 //! messages. The member decides which keys to invalidate.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A *tracker* is a client that has tracking on.
 //! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.

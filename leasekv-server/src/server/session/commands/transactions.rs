@@ -7,7 +7,7 @@
 //! runs. So `WATCH` is a write, which stores its keys under a random ID. `EXEC` repeats the client's `WATCH` requests
 //! with their IDs, and the keyspace checks that those watches are still intact.
 //!
-//! The glossary in `docs/code/tour.md` defines the terms.
+//! The glossary in `docs/code/server.md` defines the terms.
 
 use super::caller::Caller;
 use super::{channels, submitting};

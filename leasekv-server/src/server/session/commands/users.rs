@@ -1,6 +1,6 @@
 //! The commands `AUTH` and `ACL`. Users are defined in `--users-file`, so `ACL` has only subcommands that read them.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - The *members' password* is the password of `--listen`, which members also use with each other.
 

@@ -5,7 +5,7 @@
 //! different times. A client that has seen the switch at one member must not get an error from another member that lags
 //! behind. So a member that may have missed the switch first catches up, or leaves the decision to the leader.
 //!
-//! Terms, besides those in the glossary of `docs/code/tour.md`:
+//! Terms, besides those in the glossary of `docs/code/server.md`:
 //!
 //! - A member has *caught up* once it has applied every entry that was committed when the request arrived.
 
