@@ -70,6 +70,8 @@ pub struct Spec {
     /// Whether the command is [expensive](super::class), whatever its arguments.
     pub(super) is_always_expensive: bool,
     pub(super) no_op: NoOp,
+    /// Whether it is a read that draws its reply at random: from its key, or from all keys if it has no argument.
+    pub(super) is_random: bool,
     /// What the texts below say. Code decides by this, and only shows the texts.
     pub(crate) properties: Properties,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
@@ -411,6 +413,13 @@ mod tests {
 
     fn args(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
+    }
+
+    #[test]
+    fn the_reads_that_the_manual_calls_random_are_marked() {
+        for spec in SPECS.iter().filter(|spec| spec.kind == Kind::Read) {
+            assert_eq!(spec.is_random, spec.name.contains("rand") || spec.summary.contains("andom"), "{}", spec.name);
+        }
     }
 
     #[test]

@@ -83,8 +83,9 @@ pub trait Runner {
         false
     }
 
-    /// Is asked before the script writes to the server's log.
-    fn may_log(&self) -> bool {
+    /// Is asked before a step that only a script's final run may take: a line in the server's log, or a random draw.
+    /// After `false`, the runner stops the script, and discards its result.
+    fn commit_to_run(&self) -> bool {
         true
     }
 

@@ -58,6 +58,7 @@ const EXEC: Spec = Spec {
     number: UNCOUNTED,
     is_always_expensive: false,
     no_op: NoOp::Never,
+    is_random: false,
     properties: Properties::NONE,
     version: 2,
     arity: 1,
@@ -76,23 +77,15 @@ const EXEC: Spec = Spec {
 const WATCH: Spec = Spec {
     name: "watch",
     op: Watch,
-    kind: Connection,
-    handler: Handler::Special,
-    number: UNCOUNTED,
-    is_always_expensive: false,
-    no_op: NoOp::Never,
-    properties: Properties::NONE,
-    version: 2,
     arity: -2,
     flags: "noscript loading stale fast allow_busy",
     keys: (1, -1, 1),
     key_flags: "RO",
     categories: "fast transaction",
-    tips: "",
-    group: "transactions",
     since: "2.2.0",
     syntax: "key [key ...]",
     summary: "Let the next EXEC run nothing if one of these keys changes before",
+    ..EXEC
 };
 
 /// The internal form of `WATCH`, which goes through the Raft log like a write: `watch KEY ... ID`. The ID is random,

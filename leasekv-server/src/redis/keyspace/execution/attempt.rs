@@ -6,6 +6,10 @@
 //!
 //! An *attempt* that is given up leaves no trace. It has changed no key, and its calls count in the statistics only once
 //! it is kept. Giving up stops the script like a limit, so `pcall` cannot catch it.
+//!
+//! A script that is given up runs again, and gets new random numbers. So an attempt is given up at its first random
+//! draw, whatever that yields. Otherwise only the draws that lead to a write would be repeated, and a script that writes
+//! in one run of ten would do so in about one of a hundred.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -36,7 +40,7 @@ pub(crate) enum GiveUp {
     Change,
     /// It has met a key or a field that has expired since the last entry.
     Expiry,
-    /// It fails, takes too long, or has an effect that cannot be held back, such as a line in the server's log.
+    /// It fails, takes too long, draws at random, or has an effect that cannot be held back, such as a line in the server's log.
     Unsuitable,
 }
 
@@ -64,6 +68,10 @@ impl Attempt<'_> {
         match spec.kind {
             Kind::Read if now_ms > keyspace.time_ms() && keyspace.read_needs_entry(spec, &prefixed, now_ms) => {
                 return Err(GiveUp::Expiry);
+            }
+            // Nothing is drawn from a missing key, so a poll of an empty set stays out of the log.
+            Kind::Read if spec.is_random && args.get(1).is_none_or(|key| !keyspace.is_missing(self.database, key)) => {
+                return Err(GiveUp::Unsuitable);
             }
             Kind::Read => keyspace.run_read(None, spec, &prefixed, now_ms, reply),
             Kind::Write => keyspace.answer_no_op(spec, &prefixed, now_ms, reply)?,
@@ -108,14 +116,14 @@ impl Runner for Attempt<'_> {
         self.give_up.get().is_some()
     }
 
-    fn may_log(&self) -> bool {
+    fn commit_to_run(&self) -> bool {
         self.give_up.set(Some(GiveUp::Unsuitable));
         false
     }
 
     fn authorize(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
         // A denial goes into the audit log.
-        if self.would_authorize(spec, args) || self.may_log() { Ok(()) } else { Err(Error::SYNTAX) }
+        if self.would_authorize(spec, args) || self.commit_to_run() { Ok(()) } else { Err(Error::SYNTAX) }
     }
 
     fn would_authorize(&self, spec: &Spec, args: &[&[u8]]) -> bool {

@@ -52,8 +52,9 @@ type Own = fn(&Arguments<'_>, &Context) -> Result<MultiValue>;
 
 const OWN: &[(&str, Own)] = &[
     ("clock", |args, context| {
-        let time = context.meter.with_runner(|runner| runner.stopwatch());
-        time.unwrap_or_default().as_secs_f64().into_lua_multi(args.lua)
+        // The clock's last digits serve as a random number.
+        let time = context.meter.with_runner(|runner| runner.commit_to_run().then(|| runner.stopwatch()));
+        time.flatten().unwrap_or_default().as_secs_f64().into_lua_multi(args.lua)
     }),
     ("failed", |args, context| {
         context.failure.set(Some(Uncaught::in_chunk(args.lua, args.get(1), context.chunk.get())));
@@ -65,7 +66,10 @@ const OWN: &[(&str, Own)] = &[
         context.meter.check()?;
         Ok(MultiValue::new())
     }),
-    ("random", |args, context| numbers::random(args, &context.host)),
+    ("random", |args, context| {
+        context.meter.with_runner(|runner| runner.commit_to_run());
+        numbers::random(args, &context.host)
+    }),
     ("randomseed", |args, context| {
         context.host.random.seed(args.int(1)? as u32);
         Ok(MultiValue::new())

@@ -321,7 +321,7 @@ impl Account for Meter {
     }
 
     fn may_log(&self) -> bool {
-        self.with_runner(|runner| runner.may_log()) != Some(false)
+        self.with_runner(|runner| runner.commit_to_run()) != Some(false)
     }
 
     fn hold(&self, bytes: usize) -> Result<(), ScriptError> {
