@@ -33,7 +33,7 @@ use leasekv::id::Id;
 enum Route {
     /// Discard the request, because its connection has been closed.
     Drop,
-    /// Discard the write and close its connection, because its client has [given up](super::clients::GivenUp).
+    /// Discard the write and close its connection, because its client has [given up](super::clients::GivenUp) or gone.
     Close,
     /// Queue the request behind the paused reads of its connection. A read is *paused* until the client has received
     /// its earlier replies.
@@ -99,10 +99,8 @@ impl Member {
             self.update_leadership();
         }
         if may_wait(request.spec, args) {
-            if is_plain_pop(request.spec) && wants_reply && request.has_client() {
-                request.is_returnable = true;
-                self.clients.returns.attend(request.connection);
-            }
+            request.is_returnable = is_plain_pop(request.spec) && wants_reply && request.has_client();
+            self.clients.returns.attend(request.connection);
             self.clients.blocked.arrive(&request, self.core.applied());
             self.admit_pop(&mut request, args);
         }
@@ -119,18 +117,21 @@ impl Member {
             return;
         };
         let has_idle_entry = |key: &_| keyspace.claim_times(args, *key, self.core.log_ms()).next().is_some();
-        let skip_check =
-            if self.has_slow_link(wait.timeout) || wait.claim.is_some() && wait.keys.iter().any(has_idle_entry) {
-                // Checking first costs a second round trip. On a slow link, the client may give up meanwhile.
-                SkipCheck::Always
-            } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
-                // In two cases, a pop with no older pop ahead of it skips the check. First, an earlier request of its
-                // connection is waiting, and may be a push that gives the pop data. Second, this member's connection to the
-                // leader is slow, and the member currently wakes no pops.
-                SkipCheck::IfOldest
-            } else {
-                SkipCheck::Never
-            };
+        // A client that has closed its sending side does not wait, so it must not get an element that was pushed since.
+        let waits = !self.clients.is_half_closed(request.connection);
+        let skip_check = if waits && self.has_slow_link(wait.timeout)
+            || wait.claim.is_some() && wait.keys.iter().any(has_idle_entry)
+        {
+            // Checking first costs a second round trip. On a slow link, the client may give up meanwhile.
+            SkipCheck::Always
+        } else if self.clients.has_waiting(request.connection) || waits && self.defers_pops() {
+            // In two cases, a pop with no older pop ahead of it skips the check. First, an earlier request of its
+            // connection is waiting, and may be a push that gives the pop data. Second, this member's connection to the
+            // leader is slow, and the member currently wakes no pops.
+            SkipCheck::IfOldest
+        } else {
+            SkipCheck::Never
+        };
         if self.clients.blocked.admit(request, args, wait, skip_check, keyspace) == Admission::Run {
             return;
         }
@@ -205,7 +206,8 @@ impl Member {
         if self.clients.replies.is_closed(request.connection) {
             return Route::Drop;
         }
-        if self.forwarding.given_up.drops(request) {
+        let is_abandoned = may_wait(request.spec, args) && !self.clients.returns.is_attended(request.connection);
+        if is_abandoned || self.forwarding.given_up.drops(request) {
             return Route::Close;
         }
         if self.clients.paused.has(request.connection) {
@@ -407,9 +409,13 @@ impl Member {
         self.clients.unblock(connection);
     }
 
-    /// Like [`unblock`](Self::unblock), for a client that will not read the reply. If its pop is under way, the elements
-    /// are returned, and the reply is null.
+    /// Like [`unblock`](Self::unblock), for a client that will not read the reply. A pop that has not left for the log is
+    /// dropped, because not every pop can be undone. Otherwise its elements are returned, and the reply is null.
     pub(crate) fn abandon_blocking(&mut self, connection: ConnectionId) {
+        if self.clients.has_direct(connection) {
+            self.requests
+                .drop_gathered(&mut self.clients, |it, args, _| it.connection == connection && may_wait(it.spec, args));
+        }
         self.clients.abandon_blocking(connection);
     }
 

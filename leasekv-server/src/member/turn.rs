@@ -113,6 +113,8 @@ impl Member {
         if drops_scripts || is_after_stall {
             self.forwarding.inbox.drop_writes_of_closed(drops_scripts, is_after_stall);
         }
+        let Forwarding { given_up, inbox, .. } = &self.forwarding;
+        self.requests.settle_stalled_trial(inbox.last_tried.map(|last| last.has_given_up), given_up, &mut self.clients);
         self.handle_timeouts();
         // A candidate that learns of a later term falls back to a full election timeout. If requests are still waiting
         // for a leader, shorten that timeout again.
@@ -239,7 +241,7 @@ impl Member {
     /// trial begins. So must the reply to a slow read, or one turn could take two time limits.
     fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         let (last, has_read_long) = (self.core.last_index(), self.forwarding.has_read_used_up_last_turn());
-        while !self.forwarding.given_up.is_stalling(clock) {
+        while !self.forwarding.given_up.is_stalling(clock) && !self.requests.has_stalled_trial() {
             let mut agenda = self.agenda();
             let Member {
                 core, clients, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, ..

@@ -177,6 +177,12 @@ impl Clients {
             && request.spec.has_script(args)
     }
 
+    /// Whether a connection's blocking request may still pop. Closing the sending side cancels the waiting, but a client
+    /// that does so at once, as `nc` does, still expects an element that is there.
+    pub(crate) fn awaits_pop(&self, connection: ConnectionId) -> bool {
+        self.blocked.has_waiter(connection) || self.is_half_closed(connection) && self.returns.is_attended(connection)
+    }
+
     /// Ends a connection's blocking request, whose client will not read the reply.
     pub(crate) fn abandon_blocking(&mut self, connection: ConnectionId) {
         self.returns.abandon(connection);

@@ -26,6 +26,7 @@ use std::mem::take;
 use ::log::info;
 
 use super::connections::Clients;
+use super::given_up::GivenUp;
 use super::proposal::Proposal;
 use super::request::{ConnectionId, Packed, Submitted, packed};
 use super::unconfirmed::Unconfirmed;
@@ -39,7 +40,8 @@ use leasekv::consensus::{LogId, Time};
 struct InFlight {
     /// The last of the proposal's entries that is in the log.
     last: LogId,
-    /// The proposal's remaining entries. There are some only if a trial's writes were too large for one entry.
+    /// The proposal's remaining entries. There are some only if a trial's writes were too large for one entry, or if
+    /// the trial was a stall.
     unsent: VecDeque<Batch>,
     proposal: Proposal,
 }
@@ -193,6 +195,25 @@ impl Requests {
     pub(crate) fn propose_part(&mut self, propose: impl FnOnce(Batch) -> LogId) {
         let newest = self.proposed.back_mut().expect("an outcome is unfinished");
         newest.last = propose(newest.unsent.pop_front().expect("the proposal has an unsent part"));
+    }
+
+    /// Whether the [unfinished](Self::unfinished) proposal must wait for the next turn, because its trial was a stall.
+    pub(crate) fn has_stalled_trial(&self) -> bool {
+        self.proposed.back().is_some_and(|newest| newest.proposal.ending_without_last.is_some())
+    }
+
+    /// Drops the last request of such a trial if its client has given up. `reported` is what its origin says about
+    /// that, or `None` for a direct request.
+    pub(crate) fn settle_stalled_trial(&mut self, reported: Option<bool>, given_up: &GivenUp, clients: &mut Clients) {
+        let Some(InFlight { unsent, proposal, .. }) = self.proposed.back_mut() else { return };
+        let Some((earlier, ending)) = proposal.ending_without_last.take() else { return };
+        let direct = proposal.requests.last().filter(|last| reported.is_none() && given_up.drops(last));
+        let closed = BTreeSet::from_iter(direct.map(|last| last.connection));
+        if reported.unwrap_or(direct.is_some()) {
+            unsent.truncate(earlier);
+            unsent.push_back(ending);
+            self.close(&closed, clients);
+        }
     }
 
     /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.

@@ -22,6 +22,13 @@
 //! | was forwarded to a leader that has stalled | that leader's [`Inbox`](crate::member::forwarding::Inbox), to which the origin reports it |
 //!
 //! Only the next poll shows who has given up. So a turn that has become a stall logs and forwards nothing more.
+//!
+//! # The request that has caused the stall
+//!
+//! A script of six seconds outlasts each retry of its own client. Its trial has changed nothing yet, so it can be dropped
+//! too. It is the last request of that trial, because a trial ends after a slow request. The leader therefore logs the
+//! outcome in parts: the earlier requests at once, and the slow one after the next poll. If its client has given up, the
+//! last part lacks its writes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -30,7 +37,7 @@ use super::request::{ConnectionId, Submitted};
 use leasekv::consensus::Time;
 
 /// Redis' default for `busy-reply-threshold`, and redis-py's for its timeout.
-const STALL: Duration = Duration::from_secs(5);
+pub(crate) const STALL: Duration = Duration::from_secs(5);
 /// For how many turns after a stall the queues are searched. A backlog from a peer may take more than one to read.
 const SEARCHING_TURNS: u8 = 2;
 /// How long after a stall the driver may still find events from it, because one poll returns only so many.

@@ -47,7 +47,7 @@ pub use claims::Claim;
 pub(super) use connections::{Clients, RequestPath};
 pub(crate) use costs::WINDOW_US;
 pub(super) use direct::Requests;
-pub(super) use given_up::GivenUp;
+pub(super) use given_up::{GivenUp, STALL};
 pub(crate) use paused::{ClientRoom, REPLY_BYTES_PER_TURN};
 pub(super) use proposal::{Load, Proposal, TriedReplies};
 pub use replies::Outgoing;

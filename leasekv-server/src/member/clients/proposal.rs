@@ -11,6 +11,7 @@ use std::ops::Range;
 use super::replies::Replies;
 use super::request::Submitted;
 use super::tracking::TriedRequest;
+use crate::member::log::Batch;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::transaction::word_count;
@@ -82,6 +83,9 @@ pub(crate) struct Proposal {
     /// The replies, if the requests have run in a trial. They are sent once the trial's writes are committed and
     /// applied.
     pub tried: Option<TriedReplies>,
+    /// If the trial was a [stall](super::given_up): how many of the unlogged parts come before its last request, and the
+    /// entry that ends the outcome there. This is kept until the next turn.
+    pub ending_without_last: Option<(usize, Batch)>,
 }
 
 /// The replies that a trial has prepared for the requests of one proposal.

@@ -67,7 +67,7 @@ pub(crate) struct EndedRun {
 
 #[derive(Debug, Default)]
 pub(crate) struct Returns {
-    /// The connections that have sent a pop which can be returned, and have not ended.
+    /// The connections that have sent a blocking request, and whose clients have not gone.
     attended: BTreeSet<ConnectionId>,
     /// In log order.
     logged: VecDeque<Logged>,
@@ -82,9 +82,13 @@ pub(crate) struct Returns {
 }
 
 impl Returns {
-    /// Records that a client waits for the reply to a pop that can be returned.
+    /// Records that a client waits for the reply to a blocking request.
     pub(crate) fn attend(&mut self, connection: ConnectionId) {
         self.attended.insert(connection);
+    }
+
+    pub(crate) fn is_attended(&self, connection: ConnectionId) -> bool {
+        self.attended.contains(&connection)
     }
 
     /// Makes a connection's pop an orphan, unless it is applied already.
@@ -94,7 +98,7 @@ impl Returns {
 
     /// Whether the reply to a request must be discarded, because its elements may be returned.
     pub(super) fn is_orphan(&self, request: &Submitted) -> bool {
-        request.is_returnable && !self.attended.contains(&request.connection)
+        request.is_returnable && !self.is_attended(request.connection)
     }
 
     /// Records that the leader of `term` is logging a write of its own client, behind `offset` bytes of other writes.

@@ -14,7 +14,7 @@
 //!   because a limiter allows most users while it denies an attacker.
 //! - Neither is a guess while an earlier write at this member may change one of its keys. A client that releases a lock
 //!   on one connection and takes it on another relies on that order.
-//! - Neither is a guess while this member [starves](Losses) for its lock.
+//! - Neither is a guess while one of its keys is [contended](super::contention).
 //! - A guess moves to the log ahead of a later write at this member that may change one of its keys. Otherwise a poll of
 //!   an empty list could take a job that was pushed afterwards, when the worker may have given up.
 
@@ -23,9 +23,9 @@ use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 
+use super::contention::{Key, WantedKeys};
 use crate::member::clients::ConnectionId;
 use crate::redis::database::split_prefix;
-use crate::redis::number::integer;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;
 use crate::redis::{Class, Keyspace, Spec};
@@ -34,12 +34,9 @@ use crate::redis::{Class, Keyspace, Spec};
 const MAX_REMEMBERED: usize = 1 << 16;
 /// A script that has changed nothing with so many new keys in a row is a guess with any key.
 const NEW_KEYS_FOR_ANY: u8 = 8;
-/// After an [unsuitable](crate::redis::keyspace::GiveUp::Unsuitable) attempt, so many runs of its script are logged.
+/// After an [unsuitable](crate::redis::keyspace::GiveUp::Unsuitable) attempt, so many runs of its script are logged,
+/// unless one of them changes something. A limiter may draw at random only when it allows, and its denials stay guesses.
 const PAUSED_RUNS: u8 = 64;
-/// A member starves for a lock after this many [`Losses`] in a row.
-const MAX_LOSSES: u8 = 4;
-/// If two releases are further apart than this, the count of losses starts again.
-const MAX_HOLD_MS: u64 = 30_000;
 /// Keys with the same hash share a slot, which can only prevent a guess.
 const KEY_SLOTS: usize = 1 << 13;
 
@@ -61,50 +58,8 @@ fn guesses_always() -> bool {
 struct History {
     new_keys: u8,
     paused_runs: u8,
-}
-
-/// How often in a row other members' clients have [released](may_release) a lock that this member's clients wanted.
-///
-/// The holder's member logs its waiters' attempts right behind the release, before any other member knows of it. So with
-/// many waiters the lock would stay there. A member that starves therefore logs its attempts too, until it has won.
-#[derive(Debug, Default)]
-struct Losses {
-    count: u8,
-    /// The log's time of the last release.
-    last_ms: u64,
-    /// Attempts are logged until this time: four times the last hold time after the release, and 10 ms more because that
-    /// may be 0. So they become guesses again if the lock stops changing hands.
-    starves_until_ms: u64,
-}
-
-impl Losses {
-    fn add(&mut self, now_ms: u64) {
-        let held_ms = now_ms.abs_diff(std::mem::replace(&mut self.last_ms, now_ms));
-        self.count = if held_ms > MAX_HOLD_MS { 1 } else { MAX_LOSSES.min(self.count + 1) };
-        // One hand-over may have several such writes at once, which must not shorten the time.
-        let until_ms = self.starves_until_ms.max(now_ms + 4 * held_ms + 10);
-        self.starves_until_ms = if self.count == MAX_LOSSES { until_ms } else { 0 };
-    }
-}
-
-/// Whether a write may free a lock, a place in a semaphore, or a job for pollers. Renewals do not count, nor does a
-/// limiter that records a request, because the attempts that they make fail should stay out of the log.
-fn may_release(spec: &Spec, prefixed: &[&[u8]], key: &[u8], keyspace: &Keyspace) -> bool {
-    let (database, args) = split_prefix(prefixed);
-    let (spec, args) = spec.inner(args);
-    let is_at_most = |position: usize, limit: u64| {
-        args.get(position).and_then(|it| integer(it)).is_some_and(|it| i128::from(it) <= i128::from(limit))
-    };
-    match spec.name {
-        "del" | "delex" | "delifeq" | "unlink" | "getdel" | "rename" | "renamenx" => true,
-        "hdel" | "hgetdel" | "srem" | "zrem" | "lrem" | "decr" | "decrby" => true,
-        "expire" | "pexpire" | "incrby" => is_at_most(2, 0),
-        "hincrby" => is_at_most(3, 0),
-        "expireat" => is_at_most(2, keyspace.clock().unix_ms() / 1_000),
-        "pexpireat" => is_at_most(2, keyspace.clock().unix_ms()),
-        "lpush" | "rpush" | "sadd" | "zadd" | "lmove" | "rpoplpush" | "smove" => keyspace.is_missing(database, key),
-        _ => false,
-    }
+    /// Whether its text names a write, or it has ever changed something or failed.
+    may_write: bool,
 }
 
 #[derive(Debug, Default)]
@@ -119,8 +74,7 @@ pub(super) struct Guesses {
     pub noted_below: u64,
     /// The connections of the unanswered guesses, by the hash of each key and the serial number.
     waiting: BTreeMap<(u64, u64), ConnectionId>,
-    /// By the hash of the lock's key.
-    losses: FxHashMap<u64, Losses>,
+    wanted: WantedKeys,
 }
 
 /// The hashes of the script of an `EVAL` or `EVALSHA`, and of that with its first key. `None` for any other request.
@@ -130,12 +84,17 @@ fn script_hashes(spec: &Spec, prefixed: &[&[u8]]) -> Option<[u64; 2]> {
     Some([script, FxBuildHasher.hash_one((script, database, spec.keys(args).next()))])
 }
 
-fn key_hashes<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = u64> {
-    spec.keys(split_prefix(prefixed).1).map(|key| FxBuildHasher.hash_one(key))
+fn keys<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = Key<'a>> {
+    let (database, args) = split_prefix(prefixed);
+    spec.keys(args).map(move |key| (database, key))
 }
 
-/// Visits the hash of each key that a write may change, and `None` for a flush.
-fn for_each_change(spec: &Spec, prefixed: &[&[u8]], visit: &mut impl FnMut(Option<u64>)) {
+fn key_hashes<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = u64> {
+    keys(spec, prefixed).map(name_hash)
+}
+
+/// Visits each key that a write may change, and `None` for a flush.
+fn for_each_change(spec: &Spec, prefixed: &[&[u8]], visit: &mut impl FnMut(Option<Key<'_>>)) {
     let args = split_prefix(prefixed).1;
     if spec.op == Op::Exec {
         let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
@@ -144,7 +103,12 @@ fn for_each_change(spec: &Spec, prefixed: &[&[u8]], visit: &mut impl FnMut(Optio
     if spec.class(args) == Class::Flush {
         visit(None);
     }
-    key_hashes(spec, prefixed).for_each(|hash| visit(Some(hash)));
+    keys(spec, prefixed).for_each(|key| visit(Some(key)));
+}
+
+/// Ignores the database, because `MOVE` and `COPY` change a key in another one.
+fn name_hash((_, name): Key<'_>) -> u64 {
+    FxBuildHasher.hash_one(name)
 }
 
 impl Guesses {
@@ -167,7 +131,11 @@ impl Guesses {
 
     /// Whether an attempt of this script has just been unsuitable.
     pub(super) fn is_paused(&self, spec: &Spec, args: &[&[u8]]) -> bool {
-        script_hashes(spec, args).and_then(|[script, _]| self.scripts.get(&script)).is_some_and(|it| it.paused_runs > 0)
+        self.history(spec, args).is_some_and(|history| history.paused_runs > 0)
+    }
+
+    fn history(&self, spec: &Spec, args: &[&[u8]]) -> Option<&History> {
+        self.scripts.get(&script_hashes(spec, args)?[0])
     }
 
     pub(super) fn note_unsuitable(&mut self, spec: &Spec, args: &[&[u8]]) {
@@ -177,24 +145,30 @@ impl Guesses {
     }
 
     /// Learns from a request that the leader has run.
-    pub(super) fn note_outcome(&mut self, spec: &Spec, args: &[&[u8]], is_harmless: bool) {
+    pub(super) fn note_outcome(&mut self, spec: &Spec, args: &[&[u8]], is_harmless: bool, keyspace: &Keyspace) {
         let Some([script, pair]) = script_hashes(spec, args) else { return };
         if !is_harmless {
-            self.scripts.entry(script).and_modify(|history| history.new_keys = 0);
+            self.scripts
+                .entry(script)
+                .and_modify(|history| *history = History { may_write: true, ..History::default() });
             self.harmless.remove(&pair);
             return;
         }
         if self.scripts.len().max(self.harmless.len()) >= MAX_REMEMBERED {
             (self.scripts, self.harmless) = Default::default();
         }
-        let history = self.scripts.entry(script).or_default();
+        let new = || History { may_write: keyspace.script_names_write(spec, args), ..History::default() };
+        let history = self.scripts.entry(script).or_insert_with(new);
         history.new_keys = history.new_keys.saturating_add(self.harmless.insert(pair).into());
+        if history.may_write {
+            keys(spec, args).for_each(|key| _ = self.wanted.note_request(key, true, keyspace));
+        }
     }
 
     /// Records the keys of a pending write that is expected to change them.
     pub(super) fn note_pending(&mut self, serial: u64, spec: &Spec, args: &[&[u8]]) {
         self.last_changes.resize(KEY_SLOTS, None);
-        for_each_change(spec, args, &mut |hash| match hash {
+        for_each_change(spec, args, &mut |key| match key.map(name_hash) {
             Some(hash) => self.last_changes[hash as usize % KEY_SLOTS] = Some(serial),
             None => self.last_flush = Some(serial),
         });
@@ -227,7 +201,8 @@ impl Guesses {
     #[inline]
     pub(super) fn take_affected(&mut self, spec: &Spec, args: &[&[u8]], mut visit: impl FnMut(ConnectionId, u64)) {
         if self.is_any_waiting() && !guesses_always() {
-            for_each_change(spec, args, &mut |hash| {
+            for_each_change(spec, args, &mut |key| {
+                let hash = key.map(name_hash);
                 let affected = (hash.unwrap_or(0), 0)..=(hash.unwrap_or(u64::MAX), u64::MAX);
                 self.waiting
                     .extract_if(affected, |_, _| true)
@@ -239,45 +214,16 @@ impl Guesses {
     /// Call this before a write of the log runs. `is_own` says that it comes from a standalone client of this member.
     #[inline]
     pub(super) fn note_applying(&mut self, spec: &Spec, args: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
-        if self.is_any_waiting() || !self.losses.is_empty() {
-            self.count_losses(spec, args, is_own, keyspace);
+        if !self.wanted.is_empty() {
+            for_each_change(spec, args, &mut |key| self.wanted.note_write(key, is_own, keyspace));
         }
     }
 
-    fn count_losses(&mut self, spec: &Spec, prefixed: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
-        let args = split_prefix(prefixed).1;
-        if spec.op == Op::Exec {
-            let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
-            return writes.for_each(|(spec, args)| self.count_losses(spec, &args, is_own, keyspace));
-        }
-        let now_ms = keyspace.time_ms();
-        for (key, hash) in spec.keys(args).zip(key_hashes(spec, prefixed)) {
-            if is_own {
-                if self.losses.contains_key(&hash) && !keyspace.is_no_op(spec, prefixed) {
-                    self.losses.remove(&hash);
-                }
-                continue;
-            }
-            let is_wanted =
-                self.is_starving(hash, now_ms) || self.waiting.range((hash, 0)..=(hash, u64::MAX)).next().is_some();
-            if is_wanted && may_release(spec, prefixed, key, keyspace) && !keyspace.is_no_op(spec, prefixed) {
-                if self.losses.len() >= MAX_REMEMBERED {
-                    self.losses.clear();
-                }
-                self.losses.entry(hash).or_default().add(now_ms);
-            }
-        }
-    }
-
-    fn is_starving(&self, hash: u64, now_ms: u64) -> bool {
-        self.losses.get(&hash).is_some_and(|losses| now_ms < losses.starves_until_ms)
-    }
-
-    /// Whether this member starves for one of a request's keys.
-    #[inline]
-    pub(super) fn starves_for(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
-        !self.losses.is_empty()
-            && key_hashes(spec, args).any(|hash| self.is_starving(hash, now_ms))
-            && !guesses_always()
+    /// Records that a request which is expected to change nothing wants its keys. Returns whether one is contended.
+    /// A script that only reads takes no lock, so it may be a guess however often its keys change.
+    pub(super) fn is_contended(&mut self, spec: &Spec, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+        let history = self.history(spec, args);
+        let (is_plain, may_write) = (history.is_none(), history.is_none_or(|history| history.may_write));
+        may_write && keys(spec, args).any(|key| self.wanted.note_request(key, is_plain, keyspace)) && !guesses_always()
     }
 }

@@ -124,6 +124,16 @@ pub(crate) struct Inbox {
     /// The commands that were recorded because of `recorded_origin`. They are passed to this member's `Origin` at the
     /// end of the iteration of the event loop.
     pub(super) calls: Vec<(Ticket, Calls)>,
+    /// The last request of the last trial, unless that was a direct one.
+    pub last_tried: Option<Tried>,
+}
+
+/// A forwarded write that has run in a trial.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tried {
+    pub ticket: Ticket,
+    /// Whether its origin has since reported that the client has [given up](crate::member::clients::GivenUp).
+    pub has_given_up: bool,
 }
 
 impl Inbox {
@@ -219,6 +229,13 @@ impl Inbox {
         // A write that has yet to arrive would run although an earlier one of its connection was dropped.
         if writes.range(self.expected(run)..).next().is_some() {
             given_up.clear();
+        }
+        // If the last tried write is dropped, all later ones of its connection must be dropped too.
+        if let Some(last) =
+            self.last_tried.as_mut().filter(|it| it.ticket.run == run && given_up.contains(&it.ticket.number))
+        {
+            last.has_given_up = true;
+            given_up.extend(writes.keys().filter(|number| writes.get(number) == writes.get(&last.ticket.number)));
         }
         for parcel in self.queues.iter_mut().flat_map(|queue| &mut queue.parcels).filter(|it| it.next.run == run) {
             let numbers = parcel.next.number..parcel.next.number + parcel.items.len() as u64;
@@ -416,6 +433,7 @@ impl Inbox {
         mut after_each: impl FnMut(&mut Trial<'_>),
     ) {
         let is_slow = self.has_slow_parcels_next();
+        self.last_tried = None;
         if let Some(direct_work) = direct_work {
             self.is_direct_slow = direct_work >= WORK_PER_TURN;
             if self.is_direct_slow {
@@ -464,6 +482,7 @@ impl Inbox {
     /// Returns `false` if the trial has deferred the request, which then stays in the parcel.
     fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>, log: &Log<Batch>) -> bool {
         let ticket = parcel.next;
+        self.last_tried = Some(Tried { ticket, has_given_up: false });
         parcel.next.number += 1;
         let item = parcel.items.pop_front().expect("a queued parcel has a request");
         let Some(protocol) = item.protocol() else {

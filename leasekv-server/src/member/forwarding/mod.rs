@@ -40,6 +40,7 @@
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
 //! | `guesses` | picks the writes that will probably change nothing, which then need no log entry |
+//! | `contention` | finds the locks for which several members' clients compete, whose attempts are logged |
 //! | `unsettled` | keeps a connection's requests in order across the origin's queues |
 //! | `origin` | the requests of this member's clients |
 //! | `read_index` | the ReadIndex requests that wait until the leader has confirmed its leadership |
@@ -51,6 +52,7 @@
 //! | this module | passes messages to the modules above, and calls them in each turn of a [`Member`](super::Member) |
 
 mod availability;
+mod contention;
 mod copies;
 mod freezes;
 mod guesses;
@@ -450,8 +452,7 @@ impl Forwarding {
         let max_bytes = core.options.entry_bytes;
         while self.freezes.may_send_to(leader, core)
             && !self.given_up.is_stalling(|| now)
-            && let Some(parcel) =
-                self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.has_waiter(connection))
+            && let Some(parcel) = self.origin.next_parcel(term, max_bytes, |connection| clients.awaits_pop(connection))
         {
             self.send(leader, Message::Parcel(parcel), core, clients);
         }

@@ -170,8 +170,6 @@ pub(crate) struct Origin {
     next_serial: u64,
     /// The serial number in the last ReadIndex request. That request covers all reads with lower numbers.
     requested_below: u64,
-    /// The value of `next_serial` when this turn began. Requests with a lower serial number are from earlier turns.
-    turn_first_serial: u64,
     /// `MONITOR` and client-side caching need a record of the commands that some requests' scripts call. All those
     /// requests have a serial number below this one.
     observed_below: u64,
@@ -206,7 +204,6 @@ impl Origin {
             first_serial,
             next_serial: first_serial,
             requested_below: first_serial,
-            turn_first_serial: first_serial,
             observed_below: first_serial,
             random,
             announced_left: 0,
@@ -292,7 +289,7 @@ impl Origin {
     fn may_guess(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &Clients) -> bool {
         if !request.has_client()
             || clients.is_half_closed(request.connection)
-            || self.guesses.starves_for(request.spec, args, keyspace.time_ms())
+            || self.guesses.is_contended(request.spec, args, keyspace)
         {
             return false;
         }
@@ -382,7 +379,7 @@ impl Origin {
     }
 
     /// Returns the next parcel for the leader of `term`, of about `max_bytes`. `is_connected` returns whether the
-    /// client of a blocking request is still connected.
+    /// client of a blocking request still expects an element.
     pub(super) fn next_parcel(
         &mut self,
         term: Term,
@@ -395,15 +392,9 @@ impl Origin {
         let (mut tracked, mut restrictions) = (Vec::new(), Restrictions::default());
         for pending in self.queue.range_mut(run.sent..) {
             let request = &pending.request;
-            // A blocking request whose client has disconnected is abandoned, so that it pops no element. There are two
-            // exceptions. A request from this turn is sent anyway, because a client may close its sending side right
-            // after the request and still expect the reply. A request that was sent before is sent again, because it
-            // may already be in the log.
-            let has_lost_client = || {
-                pending.serial < self.turn_first_serial
-                    && may_wait(request.spec, &pending.args())
-                    && !is_connected(request.connection)
-            };
+            // A blocking request whose client has gone is abandoned, so that it pops no element. A request that was
+            // sent before is sent again, because it may already be in the log.
+            let has_lost_client = || may_wait(request.spec, &pending.args()) && !is_connected(request.connection);
             let is_dropped = self.dropped.get(&request.connection).is_some_and(|it| it.contains(&pending.serial));
             if pending.role == Role::Write && run.sent >= run.ever_sent && (is_dropped || has_lost_client()) {
                 assert!(!pending.was_sent, "a write that may be in the log must keep its number");
@@ -448,7 +439,6 @@ impl Origin {
 
     /// Ends a turn of the event loop, and drops the bookkeeping for requests that have been answered.
     pub(super) fn end_turn(&mut self) {
-        self.turn_first_serial = self.next_serial;
         let oldest = self.queue.front().map_or(self.next_serial, |first| first.serial);
         self.popping.retain(|_, serial| *serial >= oldest);
         self.dropped.retain(|_, serials| serials.end > oldest);
@@ -819,11 +809,8 @@ impl Origin {
                 let has_changed = std::mem::take(&mut self.is_in_outcome) && self.has_outcome_changed;
                 let mut write = self.take_first(keyspace, clients);
                 if write.request.spec.may_change_nothing() {
-                    self.guesses.note_outcome(
-                        write.request.spec,
-                        &write.args(),
-                        !has_changed && !bytes.starts_with(b"-"),
-                    );
+                    let is_harmless = !has_changed && !bytes.starts_with(b"-");
+                    self.guesses.note_outcome(write.request.spec, &write.args(), is_harmless, keyspace);
                 }
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
                     let Submitted { spec, connection, .. } = write.request;

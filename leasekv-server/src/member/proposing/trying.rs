@@ -12,12 +12,13 @@ use super::serving::serve_pops;
 use super::space::Space;
 use crate::budget::Budget;
 use crate::member::clients::tracking::TriedRequest;
-use crate::member::clients::{Clients, Proposal, Requests, TriedReplies};
+use crate::member::clients::{Clients, Proposal, Requests, STALL, TriedReplies};
 use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
-use crate::redis::Reply;
 use crate::redis::keyspace::trial::Trial;
+use crate::redis::marks::{DROPPED, Mark};
+use crate::redis::{Reply, pack};
 
 /// The most bytes of entries in flight that a trial may redo before it runs its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
@@ -64,9 +65,18 @@ pub(super) fn try_proposal(
     space: &Space,
 ) -> VecDeque<Batch> {
     let (term, now, options) = (core.consensus.term(), core.now(), &core.options);
-    let serve = |trial: &mut Trial<'_>, clients: &mut Clients, observed: &mut Vec<TriedRequest>| {
-        if may_run_pops {
-            serve_pops(trial, clients, observed, options, term, now);
+    let stopwatch = core.keyspace().limits().stopwatch.clone();
+    let (started, mut withheld_bytes) = (stopwatch.read(), 0);
+    // Where the present request begins in the outcome, and whether it has made the trial a stall.
+    let (mut request_start, mut is_stall) = (0, false);
+    let mut end_request = |trial: &mut Trial<'_>, clients: &mut Clients, observed: &mut Vec<TriedRequest>| {
+        is_stall = stopwatch.read().saturating_sub(started) > STALL;
+        // No pop may depend on a request that can still be dropped.
+        if !is_stall {
+            if may_run_pops {
+                serve_pops(trial, clients, observed, options, term, now);
+            }
+            request_start = trial.outcome_bytes();
         }
     };
     let unapplied = core.consensus.log().entries_from(core.applied().next());
@@ -77,12 +87,10 @@ pub(super) fn try_proposal(
         (clock, batch.writes())
     }));
     template.update_clock(&mut clock);
-    let stopwatch = keyspace.limits().stopwatch.clone();
-    let (started, mut withheld_bytes) = (stopwatch.read(), 0);
     let (mut tried, mut count, mut growth) = (TriedReplies::default(), 0, 0);
     #[cfg(test)]
     let mut state = None;
-    let parts = keyspace.trial_after(&earlier, clock, options.entry_bytes, |trial| {
+    let mut parts = keyspace.trial_after(&earlier, clock, options.entry_bytes, |trial| {
         let (key_bytes, memory) = (trial.keyspace().key_bytes(), trial.keyspace().used_memory());
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
         (trial.majority_capacity, trial.may_defer) = (space.majority_capacity, true);
@@ -120,7 +128,7 @@ pub(super) fn try_proposal(
                     true
                 });
             }
-            serve(trial, clients, &mut tried.observed);
+            end_request(trial, clients, &mut tried.observed);
             count += 1;
             if trial.outcome_bytes() >= options.entry_bytes
                 || tried.replies.bytes() + withheld_bytes >= options.max_gathered_bytes
@@ -133,7 +141,7 @@ pub(super) fn try_proposal(
         let direct_work = (count > 0).then(|| own_end.saturating_sub(started));
         let work = || stopwatch.read().saturating_sub(own_end);
         inbox.try_parcels(parcels, trial, options.entry_bytes, direct_work, work, log, |trial| {
-            serve(trial, clients, &mut tried.observed)
+            end_request(trial, clients, &mut tried.observed)
         });
         // One number stands for the growth both on disk and in memory, so take the larger of the two.
         let after = trial.keyspace();
@@ -141,9 +149,20 @@ pub(super) fn try_proposal(
         #[cfg(test)]
         (state = after.small_snapshot());
     });
+    requests.put_back(proposal.split_off(count));
+    if is_stall {
+        let split = (request_start / options.entry_bytes).min(parts.len() - 1);
+        let rest = parts[split].split_off(request_start - split * options.entry_bytes);
+        parts.insert(split + 1, rest);
+        // Only the number of the earlier parts matters for the last one.
+        let mut shortened = vec![Vec::new(); split + 2];
+        if let Some(last) = inbox.last_tried {
+            Mark::Reply(last.ticket, DROPPED).encode(|words| pack(words, &mut shortened[split + 1]));
+        }
+        proposal.ending_without_last = template.with_outcome(shortened).pop_back().map(|ending| (split, ending));
+    }
     #[cfg(test)]
     core.expect_state(state.filter(|_| parts.len() == 1 && !core.keyspace().has_parts()));
-    requests.put_back(proposal.split_off(count));
     tried.replies.shrink();
     (proposal.tried, proposal.growth) = (Some(tried), growth);
     template.with_outcome(parts)

@@ -107,10 +107,11 @@ fn date_half_close(connection: &mut Connection, node: &Node) {
     let at = node.now() - since_packet;
     // A packet that comes soon after our output may acknowledge it, long after the FIN.
     let may_be_ack = client.sent_at <= at + KERNEL_TICK && at.since(client.sent_at) < PATIENCE;
-    // Jedis closes with a reset, which is not dated. No reply can reach such a client, so it counts as having waited until now.
+    // Jedis closes with a reset, which is not dated. No reply can reach such a client, so it counts as having waited until now,
+    // and never as one that has only half-closed.
     let is_reset = connection.stream.socket().peer_addr().is_err();
     let is_known = !since_data.is_zero() && (is_reset || !may_be_ack);
-    let silence = if is_reset { since_data } else { since_data.saturating_sub(since_packet) };
+    let silence = if is_reset { since_data.max(HALF_CLOSE_TIME) } else { since_data.saturating_sub(since_packet) };
     let not_before = node.member.earliest_event().max(if is_known { at } else { Time::ZERO });
     client.half_closed = Some(HalfClose { at, silence, not_before });
 }

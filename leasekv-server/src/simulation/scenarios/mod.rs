@@ -4,6 +4,7 @@ mod busy_follower;
 mod catching_up;
 mod changes;
 mod checkpoints;
+mod contention;
 mod cut_off;
 mod dialogues;
 mod expiry;

@@ -24,7 +24,7 @@ fn at_each_member(test: impl Fn(&mut World, [ConnectionId; 2])) {
 }
 
 /// Returns the reply to a request, and whether it has needed a log entry.
-fn ask(world: &mut World, client: ConnectionId, line: &str) -> (String, bool) {
+pub(super) fn ask(world: &mut World, client: ConnectionId, line: &str) -> (String, bool) {
     let leader = world.cluster.leader();
     let before = entries(world, leader);
     time_of(world, client, &[line], 1);
@@ -124,82 +124,77 @@ fn attempts_at_a_hot_lock_leave_the_log_again_after_a_renewal() {
     });
 }
 
-const TAKE: &str = "SET mutex mine NX";
-
-/// Lets five clients of each member retry a lock every 10 ms, and hold it for `hold`. Returns the wins of each member.
-///
-/// An attempt that fails gets a null. A release may have several lines, in which `#` stands for a unique word.
-fn contend(world: &mut World, [take, release]: [&str; 2], hold: Duration, hand_overs: usize) -> [usize; 3] {
-    // Each has its connection, the number of its requests, and the next ones with their time.
-    let mut clients = Vec::from_iter((0..15).map(|number| {
-        (world.connect_standalone(number % 3), 0, Some((take, world.cluster.now + NO_DISK * number as u32 / 15)))
-    }));
-    let (mut wins, mut holders) = ([0; 3], Vec::new());
-    while wins.iter().sum::<usize>() < hand_overs {
-        world.run_for(Duration::from_micros(500));
-        for (client, sent, next) in &mut clients {
-            let (now, connection) = (world.cluster.now, &world.cluster.connections[*client]);
-            if next.is_none() && connection.replies.len() == *sent {
-                let has_released = holders.extract_if(.., |it| it == client).count() > 0;
-                let has_won = !has_released && world.replies(*client)[*sent - 1] != "$-1\r\n";
-                holders.extend(has_won.then_some(*client));
-                wins[connection.member] += usize::from(has_won);
-                *next = Some(if has_won { (release, now + hold) } else { (take, now + NO_DISK) });
-            }
-            for line in next.take_if(|(_, at)| *at <= now).into_iter().flat_map(|(lines, _)| lines.lines()) {
-                world.send(*client, &line.replace('#', &format!("{}-{sent}", client.0)));
-                *sent += 1;
-            }
-        }
-    }
-    wins
-}
-
-#[test]
-fn the_clients_of_each_distant_member_get_a_contended_lock_which_leaves_the_log_once_it_is_kept() {
-    for (round_trip_ms, hold_ms) in [(2, 0), (10, 0), (10, 50)] {
-        let mut world = quiet_world(1, Plan::default());
-        set_round_trip(Duration::from_millis(round_trip_ms));
-        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(2)));
-        let wins = contend(&mut world, [TAKE, "DEL mutex"], Duration::from_millis(hold_ms), 90);
-        assert!(wins.iter().all(|count| *count >= 12), "{round_trip_ms} ms, {hold_ms} ms: {wins:?}");
-        world.run_for(SECOND);
-        for member in 0..3 {
-            let client = world.connect_standalone(member);
-            ask(&mut world, client, "SET mutex mine");
-            assert_eq!(ask(&mut world, client, "SET mutex other NX"), ("$-1".to_owned(), false));
-        }
-    }
-}
-
+/// Each script has a chance of one in five to return 1, and otherwise returns null.
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn the_clients_of_each_distant_member_get_their_turn_however_a_lock_is_released() {
-    let script = |is_free, write| format!("EVAL return({is_free})and(redis.call({write})) 1 mutex");
-    let in_hash = script("redis.call('EXISTS',KEYS[1])==0", "'HSET',KEYS[1],'me',1");
-    let in_sorted_set = script("redis.call('ZCARD',KEYS[1])==0", "'ZADD',KEYS[1],1,'me'");
-    let counted = script("redis.call('GET',KEYS[1])~='1'", "'INCR',KEYS[1]");
-    for lines in [
-        [TAKE, "ONCE # DELEX mutex IFEQ mine"],
-        [TAKE, "MULTI\nSET result 1\nDEL mutex\nEXEC"],
-        [TAKE, "DEL owner mutex"],
-        [TAKE, "GETDEL mutex"],
-        [TAKE, "PEXPIRE mutex 0"],
-        [TAKE, "EXPIREAT mutex 1"],
-        [TAKE, "PEXPIREAT mutex 1"],
-        [&in_hash, "HDEL mutex me"],
-        [&in_sorted_set, "ZREM mutex me"],
-        [&counted, "DECR mutex"],
-        [&counted, "INCRBY mutex -1"],
-        ["LPOP tokens", "RPUSH tokens token"],
+fn a_script_that_branches_on_chance_has_the_same_odds_at_both_ports() {
+    const RUNS: usize = 150;
+    let mut world = quiet_world(1, Plan::default());
+    let (_, all) = clients(&mut world);
+    // The database has five keys, and each collection five members.
+    for line in
+        ["SELECT 1", "SADD s 1 2 3 4 5", "HSET h 1 a 2 b 3 c 4 d 5 e", "ZADD z 1 1 2 2 3 3 4 4 5 5", "MSET 1 a won 0"]
+    {
+        all.iter().for_each(|client| _ = ask(&mut world, *client, line));
+    }
+    for draw in [
+        "math.random()<0.2",
+        "select(2,pcall(math.random,5))==1",
+        "redis.call('SRANDMEMBER','s')=='1'",
+        "redis.pcall('HRANDFIELD','h',-1)[1]=='1'",
+        "redis.call('ZRANDMEMBER','z')=='1'",
+        "redis.call('RANDOMKEY')=='1'",
     ] {
-        let mut world = quiet_world(1, Plan::default());
-        let client = world.connect_standalone(0);
-        ask(&mut world, client, "RPUSH tokens token");
-        set_round_trip(Duration::from_millis(10));
-        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(2)));
-        let wins = contend(&mut world, lines, Duration::from_millis(5), 90);
-        assert!(wins.iter().all(|count| *count >= 12), "{lines:?}: {wins:?}");
+        // A failure is given up like a write.
+        for rare in ["redis.call('INCR','won')", "redis.pcall('INCR','s')"] {
+            let line = format!("EVAL return({draw})and({rare})and(1) 0");
+            for client in all {
+                let count = (0..RUNS).filter(|_| ask(&mut world, client, &line).0 == ":1").count();
+                // That is three standard deviations. Repeating the rare draws would give about 7.
+                assert!(count.abs_diff(RUNS / 5) <= 15, "{line}: {count}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_run_that_draws_is_logged_for_it() {
+    at_each_member(|world, [client, _]| {
+        let limiter =
+            "EVAL return(redis.call('SCARD',KEYS[1])<1)and(redis.call('SADD',KEYS[1],math.random(1,1))) 1 user";
+        let (poll, clock) = ("EVAL return(redis.call('SRANDMEMBER',KEYS[1])) 1 jobs", "EVAL return(os.clock()>=0) 0");
+        for (line, reply, is_logged) in [
+            (poll, "$-1", true),
+            (poll, "$-1", false),
+            (clock, ":1", true),
+            (clock, ":1", true),
+            (limiter, ":1", true),
+            (limiter, "$-1", true),
+            (limiter, "$-1", false),
+            ("DEL user", ":1", true),
+            (limiter, ":1", true),
+            (limiter, "$-1", true),
+            (limiter, "$-1", false),
+        ] {
+            assert_eq!(ask(world, client, line), (reply.to_owned(), is_logged), "{line}");
+        }
+    });
+}
+
+/// Such a script runs again if it meets the expired key, so it must not have drawn by then.
+#[test]
+fn a_read_only_script_keeps_its_odds_beside_an_expired_key() {
+    const RUNS: usize = 100;
+    let mut world = quiet_world(1, Plan::default());
+    let (_, all) = clients(&mut world);
+    for client in all {
+        let count = (0..RUNS).filter(|_| {
+            ask(&mut world, client, "SET brief v PX 5");
+            world.run_for(Duration::from_millis(6));
+            ask(&mut world, client, "EVAL_RO return(math.random()<0.5)and(redis.call('EXISTS','brief')) 0").0 == ":0"
+        });
+        let count = count.count();
+        assert!(count.abs_diff(RUNS / 2) <= 15, "{count}");
     }
 }
 

@@ -9,7 +9,7 @@ use rustix::net::sockopt::set_socket_linger;
 use rustix::process::Signal;
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, with_and_without_tls};
+use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, await_text, with_and_without_tls};
 
 /// Well over the manual's 50 ms, within which a client may half-close and still get its reply.
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -70,6 +70,73 @@ fn a_pop_whose_client_has_timed_out_while_its_member_was_frozen_takes_nothing_fo
         assert_eq!(rest_of(worker), "");
     }
     await_reply("the job is back", || cluster.submit_with_retries(&["LLEN", "jobs"]), &Value::Integer(1));
+}
+
+/// Each blocking command that takes something, and the write that adds a job for it.
+const POPS: [(&str, &str); 9] = [
+    ("BLMOVE # taken LEFT LEFT 1", "RPUSH # job"),
+    ("BRPOPLPUSH # taken 0", "RPUSH # job"),
+    ("BLPOP # 1", "RPUSH # job"),
+    ("BRPOP # 0", "RPUSH # job"),
+    ("BLMPOP 1 1 # LEFT", "RPUSH # job"),
+    ("BZPOPMIN # 1", "ZADD # 1 job"),
+    ("BZPOPMAX # 0", "ZADD # 1 job"),
+    ("BZMPOP 1 1 # MIN", "ZADD # 1 job"),
+    ("XREADGROUP GROUP g c NOACK BLOCK 1000 STREAMS # >", "XADD # * job 1"),
+];
+
+/// Workers send their pops to the frozen member, and then go. Half of them have a job already, and the others get one later.
+fn assert_departed_workers_take_nothing(cluster: &Cluster, frozen: usize, address: SocketAddr) {
+    let mut producer = cluster.standalone_client(if cluster.running().count() > 1 { (frozen + 1) % 3 } else { 0 });
+    let (mut workers, mut later, mut cases) = (Vec::new(), Vec::new(), Vec::new());
+    for (number, (pop, push)) in POPS.repeat(4).into_iter().enumerate() {
+        let (key, has_job, resets) =
+            (format!("{address}:{number}"), number / POPS.len() % 2 == 0, number < 2 * POPS.len());
+        let (pop, push) = (pop.replace('#', &key), push.replace('#', &key));
+        if push.starts_with("XADD") {
+            producer.submit_line(&format!("XGROUP CREATE {key} g 0 MKSTREAM"));
+        }
+        match has_job {
+            true => drop(producer.submit_line(&push)),
+            false => later.push(push),
+        }
+        let mut socket = TcpStream::connect(address).expect("it listens");
+        set_socket_linger(&socket, resets.then_some(Duration::ZERO)).expect("a socket");
+        socket.write_all(b"PING\r\n").and_then(|()| socket.read_exact(&mut [0; 7])).expect("a reply");
+        workers.push((socket, resets));
+        cases.push(pop);
+    }
+    // The member has the first jobs once it has answered a write.
+    cluster.standalone_client(frozen).submit(&["SET", "behind", "all"]);
+    cluster.freeze(frozen);
+    for ((socket, _), pop) in workers.iter_mut().zip(&cases) {
+        socket.write_all(format!("{pop}\r\n").as_bytes()).expect("it is open");
+    }
+    workers.retain(|(_, resets)| !resets);
+    sleep(CLIENT_TIMEOUT);
+    drop(workers);
+    producer.send((later.join("\r\n") + "\r\n").as_bytes()).expect("it is open");
+    sleep(CLIENT_TIMEOUT);
+    cluster.signal(frozen, Signal::CONT);
+    later.iter().for_each(|_| drop(producer.read().expect("a reply")));
+    cluster.standalone_client(frozen).submit(&["SET", "behind", "all"]);
+    for pop in cases {
+        // Each job is still there, so this pop does not block.
+        let reply = producer.submit_line(&format!("ONCE {} {pop}", pop.replace(' ', "")));
+        assert!(reply != Value::Null && !matches!(reply, Value::Error(_)), "{pop}: {reply:?}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_frozen_member_takes_no_job_for_workers_that_have_gone() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let follower = (cluster.leader() + 1) % 3;
+    assert_departed_workers_take_nothing(&cluster, follower, cluster.standalone_address(follower));
+    let single = Cluster::with_data(1, &[STANDALONE]);
+    for address in [single.address(0), single.standalone_address(0)] {
+        assert_departed_workers_take_nothing(&single, 0, address);
+    }
 }
 
 /// The leader is frozen in its first script, so that all copies arrive before that one reaches the limit.
@@ -155,6 +222,62 @@ fn assert_only_awaited_writes_are_dropped(cluster: &Cluster, busy: usize, comman
         assert_eq!(slow.submit(&["SET", "behind", "all"]), Value::ok());
         await_reply("the other writes have run", || slow.submit_line(&line), &expected);
     }
+}
+
+/// A client sends a script of over five seconds between two other writes, and times out. Its retry waits for the reply.
+fn assert_a_retried_script_runs_once(cluster: &Cluster, address: SocketAddr) {
+    let script = "redis.log(redis.LOG_WARNING, 'begun') local from = os.clock() \
+        while os.clock() - from < 5.2 do end redis.call('RPUSH', 'jobs', 'job') return redis.call('INCR', 'count')";
+    let (leader, slow) = (cluster.leader(), request(&["EVAL", script, "0"]));
+    let worker = send_lines(cluster.standalone_client(leader), "BLMOVE jobs taken LEFT LEFT 0", "");
+    let mut observer = cluster.client(leader);
+    await_text("the worker is blocked", || observer.submit(&["INFO", "clients"]), "blocked_clients:1");
+    let mut client = Client::connect(address).expect("it listens");
+    client.send(&[&request(&["INCR", "before"]), &slow[..], b"INCR behind\r\n"].concat()).expect("it is open");
+    cluster.await_log(leader, "begun");
+    sleep(LONG_TIMEOUT);
+    let (client, socket) = client.split();
+    socket.shutdown_write();
+    assert!([":1\r\n", ""].contains(&rest_of(client).as_str()));
+
+    let mut retry = Client::connect(address).expect("it listens");
+    retry.send(&slow).expect("it is open");
+    assert_eq!(retry.read().expect("a reply"), Value::Integer(1));
+    assert_eq!({ worker }.read().expect("a job"), Value::bulk("job"));
+    for mut client in cluster.running().map(|position| cluster.standalone_client(position)) {
+        let counts = Value::List(vec![Value::bulk("1"), Value::bulk("1"), Value::Null]);
+        assert_eq!(client.submit_line("MGET before count behind"), counts);
+        assert_eq!(client.submit_line("EXISTS jobs"), Value::Integer(0));
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_long_script_whose_client_has_timed_out_at_the_cluster_port_changes_nothing_also_after_a_restart() {
+    let mut cluster = Cluster::with_data(1, &[STANDALONE]);
+    assert_a_retried_script_runs_once(&cluster, cluster.address(0));
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_eq!(cluster.submit_with_retries(&["GET", "count"]), Value::bulk("1"));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_long_script_whose_client_has_timed_out_at_the_leaders_standalone_port_changes_nothing() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    assert_a_retried_script_runs_once(&cluster, cluster.standalone_address(cluster.leader()));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_long_script_whose_client_has_timed_out_at_a_follower_changes_nothing() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let follower = (cluster.leader() + 1) % 3;
+    drop(cluster.standalone_client(follower));
+    assert_a_retried_script_runs_once(&cluster, cluster.standalone_address(follower));
 }
 
 #[cfg(target_os = "linux")]

@@ -15,11 +15,12 @@ use rustc_hash::FxBuildHasher;
 
 use super::attempt::GiveUp;
 use super::returns::is_plain_pop;
+use super::scripts::Program;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::reply::Reply;
-use crate::redis::table::{NoOp, Spec};
+use crate::redis::table::{Kind, NoOp, Spec, find};
 
 /// A Bloom filter of the keys of blocking pops. A false positive only costs a log entry.
 #[derive(Debug, Default)]
@@ -63,9 +64,22 @@ impl Keyspace {
     }
 
     /// Whether a database has no such key, not even an expired one.
-    pub(crate) fn is_missing(&self, database: usize, key: &[u8]) -> bool {
+    pub(super) fn is_missing(&self, database: usize, key: &[u8]) -> bool {
         let items = self.replicated.databases.get(database);
         items.at(&items.locate(key)).is_none()
+    }
+
+    /// A hash of a key's value, without its TTL. `None` if the value is too large to hash at each write.
+    pub(crate) fn value_hash(&self, database: usize, key: &[u8]) -> Option<u64> {
+        let items = self.replicated.databases.get(database);
+        items.at(&items.locate(key)).map_or(Some(0), |item| Some(FxBuildHasher.hash_one(item.packed_bytes()?)))
+    }
+
+    /// Whether the text of a known script has the name of a write in quotes. `args` is its `EVAL` or `EVALSHA`.
+    pub(crate) fn script_names_write(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        let is_write = |word| find(word).is_some_and(|it| it.kind == Kind::Write);
+        matches!(self.program_named(spec, split_prefix(args).1[1]),
+            Ok(Program::Known(script)) if script.text.split(|byte| b"'\"".contains(byte)).any(is_write))
     }
 
     /// A key that has expired by `now_ms` is neither missing nor there, because the write would remove it.

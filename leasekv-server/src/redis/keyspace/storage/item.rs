@@ -193,6 +193,12 @@ impl Item {
         }
     }
 
+    /// The encoded value of a small item.
+    pub(in crate::redis::keyspace) fn packed_bytes(&self) -> Option<&[u8]> {
+        let Item::Packed(bytes) = self else { return None };
+        Some(Item::unpacked(bytes).2)
+    }
+
     pub(in crate::redis::keyspace) fn expiry_ms(&self) -> Option<u64> {
         match self {
             Item::Packed(bytes) => Item::unpacked(bytes).0,
