@@ -15,6 +15,7 @@ mod harness {
     pub(crate) mod client;
     pub(crate) mod cluster;
     pub(crate) mod operator;
+    pub(crate) mod pauses;
     pub(crate) mod proxy;
     pub(crate) mod slow_syncs;
     pub(crate) mod stalls;
@@ -29,7 +30,7 @@ mod mounts;
 mod redis;
 mod syncs;
 
-use harness::{addresses, certificates, client, cluster, proxy, stalls};
+use harness::{addresses, certificates, client, cluster, pauses, proxy, stalls};
 
 fn main() {
     needs::run([

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libtest_mimic::Trial;
 use rustix::process::Signal;
@@ -16,6 +16,7 @@ use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, slow};
+use crate::pauses::pausable_clock;
 
 const PAGE: &str = include_str!("../../../docs/server/production.md");
 
@@ -23,7 +24,7 @@ pub(crate) fn need() -> Need {
     Need::probe("haproxy", program().arg("-v"))
 }
 
-pub(crate) fn trials() -> [Trial; 7] {
+pub(crate) fn trials() -> [Trial; 12] {
     let need = need();
     [
         need.trial("haproxy/killed_leader", || only_the_leaders_clients_are_closed(Check::Live, false)),
@@ -33,6 +34,11 @@ pub(crate) fn trials() -> [Trial; 7] {
         need.trial("haproxy/abandoned_writes", || a_frozen_member_runs_no_abandoned_write(Check::Live)),
         need.trial("haproxy/ping/abandoned_writes", || a_frozen_member_runs_no_abandoned_write(Check::Ping)),
         need.trial("haproxy/long_script", a_long_script_disconnects_nobody),
+        need.trial("haproxy/timing", the_check_waits_for_a_freeze_that_the_member_detects),
+        need.trial("haproxy/freezes/leader", || no_freeze_runs_a_retried_write_twice(0, false)),
+        need.trial("haproxy/freezes/follower", || no_freeze_runs_a_retried_write_twice(1, false)),
+        need.trial("haproxy/freezes/paused_leader", || no_freeze_runs_a_retried_write_twice(0, true)),
+        need.trial("haproxy/freezes/paused_follower", || no_freeze_runs_a_retried_write_twice(1, true)),
     ]
 }
 
@@ -156,6 +162,50 @@ fn a_frozen_member_runs_no_abandoned_write(check: Check) {
     assert!(idle.is_closed());
     wait_until("it serves again", || Client::connect(members.standalone[frozen]).ok()?.try_submit(&["INCR", "n"]).ok());
     assert_eq!(elsewhere.submit(&["GET", "key"]), Value::bulk("new"));
+}
+
+/// A member is sure to close its connections only after a freeze of over six seconds.
+fn the_check_waits_for_a_freeze_that_the_member_detects() {
+    let setting = |name: &str| {
+        let value = PAGE.split_once(name).and_then(|(_, rest)| rest.split_whitespace().next()).expect("a setting");
+        value.replace("ms", "").replace('s', "000").parse::<u32>().expect("a number")
+    };
+    // A frozen process fails a check by its timeout, and a paused machine by the timeout for connecting.
+    let check_ms = ["timeout check ", "timeout connect ", "check inter "].map(setting).into_iter().min().unwrap_or(0);
+    let earliest_ms = setting(" fall ") * (check_ms + setting(" fastinter ")) - setting(" fastinter ");
+    assert!(earliest_ms > 6_000, "{earliest_ms} ms");
+}
+
+/// A client writes at a member that is frozen, `step` places after the leader. If it is disconnected, it retries elsewhere.
+fn no_freeze_runs_a_retried_write_twice(step: usize, pauses_clock: bool) {
+    let pauses = TempDir::new().expect("a directory");
+    let members = Members::start_after(&pausable_clock(pauses.path()));
+    let (haproxy, cluster) = (Haproxy::start(&members), &members.cluster);
+    let submit_at = |position: usize, words: &[&str]| {
+        wait_until("it serves", || Client::connect(members.standalone[position]).ok()?.try_submit(words).ok())
+    };
+    for freeze_ms in [500, 2_000, 3_800, 4_400, 4_900, 5_500, 6_400, 7_300, 10_000] {
+        let (frozen, count) = ((cluster.leader() + step) % 3, format!("count after {freeze_ms} ms"));
+        let (mut client, other) = (haproxy.connect_to(cluster, frozen), (frozen + 1) % 3);
+        cluster.freeze(frozen);
+        let end = Instant::now() + Duration::from_millis(freeze_ms);
+        client.send(&request(&["INCR", &count])).expect("it is open");
+        client.set_reply_timeout(Duration::from_millis(freeze_ms));
+        let is_disconnected = client.is_closed();
+        assert!(is_disconnected || freeze_ms < 10_000, "HAProxy has kept the connection");
+        std::thread::sleep(end.saturating_duration_since(Instant::now()));
+        if pauses_clock {
+            cluster.omit_freeze_from_clock(frozen, pauses.path());
+        }
+        cluster.signal(frozen, Signal::CONT);
+        client.set_reply_timeout(Duration::from_mins(1));
+        if is_disconnected || client.read().is_err() {
+            submit_at(other, &["INCR", &count]);
+        }
+        // This write follows all that the member still had to pass on.
+        submit_at(frozen, &["SET", "behind", "all"]);
+        assert_eq!(submit_at(other, &["GET", &count]), Value::bulk("1"), "{count}");
+    }
 }
 
 fn only_the_leaders_clients_are_closed(check: Check, is_frozen: bool) {

@@ -1,25 +1,19 @@
 //! Tests that a read sees every acknowledged write: by default whatever the clocks do, and with `--reads lease`.
 
-use std::fs;
 use std::path::Path;
 
 use rustix::process::Signal;
 
 use super::links::{await_links, start_behind_proxies, write_to_all};
-use crate::child;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
-use crate::operator::run_with_status;
+use crate::pauses::pausable_clock;
 use crate::proxy::Proxy;
-
-const PAUSED_CLOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/paused_clock.c");
 
 /// Starts three members whose clocks can be paused by files in `pauses`.
 fn with_pausable_clocks(options: &[&str], pauses: &Path) -> (Cluster, Vec<Proxy>) {
-    let library = pauses.join("clock.so");
-    run_with_status(child::command("cc").args(["-shared", "-fPIC", PAUSED_CLOCK, "-o"]).arg(&library), 0);
     let mut cluster = Cluster::launch(0, options, None);
-    cluster.set_shell_prelude(&format!("export LD_PRELOAD='{}' PAUSES='{}'; ", library.display(), pauses.display()));
+    cluster.set_shell_prelude(&pausable_clock(pauses));
     start_behind_proxies(cluster)
 }
 
@@ -39,7 +33,7 @@ fn is_stale_after_a_pause(cluster: &Cluster, proxies: &[Proxy], pauses: &Path) -
     });
 
     reader.send(&[request(&["PING"]), request(&["GET", "k"])].concat()).expect("the connection is open");
-    fs::write(pauses.join(cluster.process_ids()[leader].to_string()), "").expect("a file");
+    cluster.omit_freeze_from_clock(leader, pauses);
     cluster.signal(leader, Signal::CONT);
     // Once the first request has its reply, the read has arrived. A former leader may also close the connection.
     let has_read = reader.read().is_ok();

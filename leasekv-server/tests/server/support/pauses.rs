@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use crate::child;
 use crate::cluster::{Cluster, wait_until};
 
 /// A shorter pause explains no election.
@@ -43,7 +45,21 @@ fn repeat_after(long_pause: Duration, start: impl Fn() -> Cluster, test: impl Fn
     }
 }
 
+/// Returns a shell prelude for servers whose clocks can be [paused](Cluster::omit_freeze_from_clock) by files in `pauses`.
+pub(crate) fn pausable_clock(pauses: &Path) -> String {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/paused_clock.c");
+    let library = pauses.join("clock.so");
+    let status = child::command("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+    assert!(status.expect("a C compiler").success());
+    format!("export LD_PRELOAD='{}' PAUSES='{}'; ", library.display(), pauses.display())
+}
+
 impl Cluster {
+    /// Lets the clock of a frozen server go on from its last reading, as in a paused virtual machine.
+    pub(crate) fn omit_freeze_from_clock(&self, position: usize, pauses: &Path) {
+        fs::write(pauses.join(self.process_ids()[position].to_string()), "").expect("a file");
+    }
+
     /// Sends SIGSTOP, and waits until it has taken effect, if the system tells.
     pub(crate) fn freeze(&self, position: usize) {
         self.signal(position, Signal::STOP);
