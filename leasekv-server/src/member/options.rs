@@ -102,7 +102,6 @@ fn consensus_options() -> consensus::Options {
             ..Timing::default()
         },
         limits: LogLimits { max_append_bytes: 4 << 20, ..LogLimits::default() },
-        ..consensus::Options::default()
     }
 }
 

@@ -94,6 +94,7 @@ impl WantedKeys {
         if wanted.is_foreign && has_failed {
             wanted.contended_until_ms = wanted.busy_until_ms;
         }
-        keyspace.time_ms() < if wanted.is_foreign { wanted.busy_until_ms } else { wanted.contended_until_ms }
+        let logs_until_ms = if wanted.is_foreign { wanted.busy_until_ms } else { wanted.contended_until_ms };
+        keyspace.time_ms() < logs_until_ms
     }
 }

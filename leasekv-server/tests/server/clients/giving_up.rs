@@ -91,7 +91,7 @@ fn assert_departed_workers_take_nothing(cluster: &Cluster, frozen: usize, addres
     let (mut workers, mut later, mut cases) = (Vec::new(), Vec::new(), Vec::new());
     for (number, (pop, push)) in POPS.repeat(4).into_iter().enumerate() {
         let (key, has_job, resets) =
-            (format!("{address}:{number}"), number / POPS.len() % 2 == 0, number < 2 * POPS.len());
+            (format!("{address}:{number}"), (number / POPS.len()).is_multiple_of(2), number < 2 * POPS.len());
         let (pop, push) = (pop.replace('#', &key), push.replace('#', &key));
         if push.starts_with("XADD") {
             producer.submit_line(&format!("XGROUP CREATE {key} g 0 MKSTREAM"));
