@@ -174,7 +174,8 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Makes a follower ask for pre-votes at once, because a leader responds to that with an append. Call this if there
-    /// probably is a leader already. Its followers refuse the pre-votes, so it is not deposed.
+    /// probably is a leader already. Its followers refuse the pre-votes, so it is not deposed. But if it is still being
+    /// elected, they may grant them, which costs a further election.
     pub(crate) fn seek_leader(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.seek_leader(&mut self.core);
