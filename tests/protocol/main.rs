@@ -7,6 +7,7 @@
 //! each script still shows what its comments claim.
 
 mod bounded;
+mod busy;
 mod chaos;
 mod cluster;
 mod consensus_script;
