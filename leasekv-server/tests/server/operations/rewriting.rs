@@ -170,6 +170,24 @@ fn a_cluster_without_writes_takes_no_snapshot() {
 
 #[test]
 #[cfg(target_os = "linux")]
+fn a_follower_whose_clock_is_days_off_takes_no_snapshot_for_each_write() {
+    for days in [-3, 3] {
+        let mut cluster = Cluster::with_data(3, &["--keep-history", "0"]);
+        let follower = (cluster.leader() + 1) % 3;
+        cluster.kill(follower);
+        cluster.shift_wall_clock(days * 86_400);
+        cluster.restart(follower);
+        for _ in 0..5 {
+            cluster.submit_with_retries(&["INCR", "count"]);
+            cluster.run_member("verify");
+            // Writes that arrive before the first snapshot begins can call for a second one.
+            assert!(own_rewrites(&cluster, follower) <= 2, "{days}: {}", cluster.log(follower));
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
 fn a_value_that_expires_leaves_the_snapshot_and_only_then_is_the_store_idle() {
     let mut cluster = Cluster::with_data(1, &["--keep-history", "0"]);
     cluster.submit_with_retries(&["SET", "key", SECRET, "EX", "3600"]);
