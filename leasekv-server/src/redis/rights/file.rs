@@ -85,10 +85,17 @@ fn parse_user(line: &str, mut warn: impl FnMut(String)) -> Result<User, String> 
 /// what such tools print for a missing value.
 pub(crate) fn is_placeholder(password: &str) -> bool {
     let text = password.trim_matches(['"', '\'']);
-    let brackets = [("${", "}"), ("$(", ")"), ("{", "}"), ("<", ">"), ("[", "]")];
-    brackets.iter().any(|(open, close)| text.starts_with(open) && text.ends_with(close))
+    let is_between = |(open, close): &(&str, &str)| text.starts_with(open) && text.ends_with(close);
+    let is_snake_case =
+        |name: &str| name.contains('_') && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+    let is_variable = |name: &str| name.bytes().all(|it| it.is_ascii_uppercase()) || is_snake_case(name);
+    // A generated password can begin and end with any mark, but unlike a name, it mixes digits and both cases.
+    let is_mixed = [char::is_numeric, char::is_uppercase, char::is_lowercase].into_iter().all(|is| text.contains(is));
+    let is_marked = [("{", "}"), ("<", ">"), ("[", "]"), ("%", "%")].iter().any(is_between)
+        || text.strip_prefix('$').is_some_and(is_variable);
+    [("${", "}"), ("$(", ")"), ("{{", "}}")].iter().any(is_between)
         || ["null", "None", "nil", "undefined"].contains(&text)
-        || text.strip_prefix('$').is_some_and(|name| name.bytes().all(|it| it.is_ascii_uppercase() || it == b'_'))
+        || is_marked && !is_mixed
 }
 
 fn is_invisible(character: char) -> bool {

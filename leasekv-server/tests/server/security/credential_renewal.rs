@@ -198,6 +198,24 @@ fn a_reload_lets_nobody_in_with_a_comment() {
     }
 }
 
+#[test]
+fn a_reload_tells_generated_passwords_from_unfilled_templates() {
+    let server = Reloading::start();
+    let (_, name) = Reloading::FILES[3];
+    for password in ["[k3Jd9x-Qp2]", "{x8Hq!z2Lp0v}", "<T7w&e4Rm>", "%u5N#c1Yb%", "$Zr4_n8Kq", "$z&4_n8,q"] {
+        fs::write(server.path(name), password).expect("a file");
+        server.reload(0);
+        wait_until("it is accepted", || server.accepts(password).contains(&true).then_some(()));
+    }
+    for template in ["$app_password", "$REDIS_PASSWORD2", "%APP_PASSWORD%", "<PASSWORD2>", "{{.Values.password2}}"] {
+        fs::write(server.path(name), template).expect("a file");
+        server.reload(1);
+        assert_eq!(server.accepts(template), [false; 2], "{template}");
+        fs::write(server.path(name), name).expect("a file");
+        server.reload(0);
+    }
+}
+
 /// Follows "Change the applications' password" in `security.md`, for clients that log in without a name.
 #[test]
 fn applications_change_their_password_without_a_refused_login() {
