@@ -178,6 +178,21 @@ fn patterns_add_up_and_an_import_that_selects_nothing_fails() {
     }
 }
 
+#[test]
+fn a_restore_fails_if_a_name_as_a_pattern_selects_only_other_keys() {
+    let target = Cluster::start(1, &[]);
+    let mut client = target.client(0);
+    // As a pattern, each name matches its neighbour instead of itself.
+    for (name, neighbour, escaped) in [("c[7]", "c7", r"c\[7]"), (r"c\d", "cd", r"c\\d")] {
+        let file = file_of(&format!("SET {name} old;SET {neighbour} old"));
+        let replace = |pattern| restore(&file, target.address(0), &format!("--existing replace --match {pattern}"));
+        client.submit(&["MSET", name, "new", neighbour, "new"]);
+        run(&mut replace(escaped), 0, &[]);
+        assert_eq!([name, neighbour].map(|key| client.submit(&["GET", key]).text()), ["old", "new"]);
+        run(&mut replace(name), 1, &["not the key of that name", "with a backslash"]);
+    }
+}
+
 const LISTS: usize = 6;
 const ELEMENTS: i64 = 15;
 

@@ -276,6 +276,26 @@ fn dumps_are_consistent_while_files_are_added_and_removed() {
 }
 
 #[test]
+fn no_kind_of_flush_gets_into_a_dump_until_its_time_or_just_after() {
+    for request in [
+        &["FLUSHDB"][..],
+        &["flushall", "async"],
+        &["ONCE", "token", "FLUSHDB"],
+        &["EVAL", "redis.call('SET', 'a', 1) redis.call('FLUSHDB')", "0"],
+    ] {
+        let cluster = Cluster::with_data(1, &[]);
+        // The log's times have whole milliseconds.
+        sleep(Duration::from_millis(5));
+        cluster.submit_with_retries(request);
+        let data = cluster.data_dir(0);
+        let (flush, time) = find(&data, "FLUSH");
+        assert_eq!(present(&run(&data, &["--dump", "--until", &time]).0, "first"), "first", "{request:?}");
+        let said = refused(&data, &["--dump", "--until", &later_by(&time, 1)]);
+        assert!(said.contains(&format!("--until {flush} leaves it out")), "{request:?}: {said}");
+    }
+}
+
+#[test]
 fn a_dump_does_not_pass_off_the_keys_before_damage_as_the_latest() {
     let mut cluster = Cluster::with_data(1, &[]);
     let data = cluster.data_dir(0);
