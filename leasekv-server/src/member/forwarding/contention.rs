@@ -22,7 +22,9 @@ use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use crate::redis::Keyspace;
+use crate::redis::database::split_prefix;
+use crate::redis::op::Op;
+use crate::redis::{Keyspace, Spec};
 
 /// The most wanted keys. To make room, those that were not asked for again since the last such time are forgotten.
 const MAX_KEYS: usize = 1 << 14;
@@ -32,12 +34,27 @@ const MAX_INTERVAL_MS: u64 = 30_000;
 /// A database and a name.
 pub(super) type Key<'a> = (usize, &'a [u8]);
 
+pub(super) fn keys<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = Key<'a>> {
+    let (database, args) = split_prefix(prefixed);
+    spec.keys(args).map(move |key| (database, key))
+}
+
+/// A write to a wanted key, until it is known whether it has changed the value.
+#[derive(Debug)]
+struct Write {
+    at_ms: u64,
+    /// Whether it came from a standalone client of this member.
+    is_own: bool,
+    /// Whether it only sets a TTL, or deletes the key.
+    is_renewal: bool,
+    /// The [value's hash](Keyspace::value_hash) before it.
+    before: Option<u64>,
+}
+
 /// All times are the log's.
 #[derive(Debug, Default)]
 struct Wanted {
-    /// The last write to the key, until it is known whether it has changed the value: its time, whether it came from a
-    /// client of this member, and the [value's hash](Keyspace::value_hash) before it.
-    write: Option<(u64, bool, Option<u64>)>,
+    write: Option<Write>,
     changed_ms: Option<u64>,
     /// Whether the last change came from another member's client.
     is_foreign: bool,
@@ -47,12 +64,11 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// Counts the last write if it has changed the value, whose hash is now `after`. A large value counts as changed.
+    /// Counts the last write if it has changed the value, whose hash is now `after`. A large value has no hash, and
+    /// counts as changed by any write but a renewal.
     fn settle(&mut self, after: Option<u64>) {
-        let Some((at_ms, is_own, _)) = self.write.take().filter(|(.., before)| after.is_none() || *before != after)
-        else {
-            return;
-        };
+        let has_changed = |write: &Write| write.before != after || after.is_none() && !write.is_renewal;
+        let Some(Write { at_ms, is_own, .. }) = self.write.take().filter(has_changed) else { return };
         let interval_ms =
             self.changed_ms.replace(at_ms).map(|ms| at_ms.abs_diff(ms)).filter(|ms| *ms <= MAX_INTERVAL_MS);
         // A release and the next win follow each other closely, which must not shorten the time.
@@ -70,14 +86,18 @@ impl WantedKeys {
         self.0.is_empty()
     }
 
-    /// Call this before a write to `key` runs. `is_own` says that it comes from a standalone client of this member.
-    pub(super) fn note_write(&mut self, key: Option<Key<'_>>, is_own: bool, keyspace: &Keyspace) {
-        if let Some(key) = key
-            && let Some(wanted) = self.0.get_mut(&FxBuildHasher.hash_one(key))
-        {
-            let value = keyspace.value_hash(key.0, key.1);
-            wanted.settle(value);
-            wanted.write = Some((keyspace.time_ms(), is_own, value));
+    /// Call this before a command of the log runs. `is_own` says that it comes from a standalone client of this member.
+    pub(super) fn note_write(&mut self, spec: &Spec, prefixed: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
+        for key in keys(spec, prefixed) {
+            // A failed attempt must not count, or the members' logged attempts would keep a large value contended.
+            if let Some(wanted) = self.0.get_mut(&FxBuildHasher.hash_one(key))
+                && !keyspace.is_no_op(spec, prefixed)
+            {
+                let is_renewal = matches!(spec.op, Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat | Op::Getex);
+                let before = keyspace.value_hash(key.0, key.1);
+                wanted.settle(before);
+                wanted.write = Some(Write { at_ms: keyspace.time_ms(), is_own, is_renewal, before });
+            }
         }
     }
 

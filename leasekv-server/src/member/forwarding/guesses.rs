@@ -23,7 +23,7 @@ use std::hash::BuildHasher;
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 
-use super::contention::{Key, WantedKeys};
+use super::contention::{WantedKeys, keys};
 use crate::member::clients::ConnectionId;
 use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
@@ -84,31 +84,28 @@ fn script_hashes(spec: &Spec, prefixed: &[&[u8]]) -> Option<[u64; 2]> {
     Some([script, FxBuildHasher.hash_one((script, database, spec.keys(args).next()))])
 }
 
-fn keys<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = Key<'a>> {
-    let (database, args) = split_prefix(prefixed);
-    spec.keys(args).map(move |key| (database, key))
-}
-
-fn key_hashes<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = u64> {
-    keys(spec, prefixed).map(name_hash)
-}
-
-/// Visits each key that a write may change, and `None` for a flush.
-fn for_each_change(spec: &Spec, prefixed: &[&[u8]], visit: &mut impl FnMut(Option<Key<'_>>)) {
-    let args = split_prefix(prefixed).1;
-    if spec.op == Op::Exec {
-        let writes = commands(args).filter(|(spec, args)| !spec.class(args).is_read());
-        return writes.for_each(|(spec, args)| for_each_change(spec, &args, visit));
-    }
-    if spec.class(args) == Class::Flush {
-        visit(None);
-    }
-    keys(spec, prefixed).for_each(|key| visit(Some(key)));
-}
-
 /// Ignores the database, because `MOVE` and `COPY` change a key in another one.
-fn name_hash((_, name): Key<'_>) -> u64 {
-    FxBuildHasher.hash_one(name)
+fn key_hashes<'a>(spec: &'a Spec, prefixed: &'a [&[u8]]) -> impl Iterator<Item = u64> {
+    keys(spec, prefixed).map(|(_, name)| FxBuildHasher.hash_one(name))
+}
+
+/// Visits a write, or each write of a transaction.
+fn for_each_write(spec: &Spec, prefixed: &[&[u8]], mut visit: impl FnMut(&Spec, &[&[u8]])) {
+    if spec.op != Op::Exec {
+        return visit(spec, prefixed);
+    }
+    let writes = commands(split_prefix(prefixed).1).filter(|(spec, args)| !spec.class(args).is_read());
+    writes.for_each(|(spec, args)| visit(spec, &args));
+}
+
+/// Visits the hash of each key that a write may change, and `None` for a flush.
+fn for_each_change(spec: &Spec, prefixed: &[&[u8]], mut visit: impl FnMut(Option<u64>)) {
+    for_each_write(spec, prefixed, |spec, prefixed| {
+        if spec.class(split_prefix(prefixed).1) == Class::Flush {
+            visit(None);
+        }
+        key_hashes(spec, prefixed).for_each(|hash| visit(Some(hash)));
+    });
 }
 
 impl Guesses {
@@ -168,7 +165,7 @@ impl Guesses {
     /// Records the keys of a pending write that is expected to change them.
     pub(super) fn note_pending(&mut self, serial: u64, spec: &Spec, args: &[&[u8]]) {
         self.last_changes.resize(KEY_SLOTS, None);
-        for_each_change(spec, args, &mut |key| match key.map(name_hash) {
+        for_each_change(spec, args, |hash| match hash {
             Some(hash) => self.last_changes[hash as usize % KEY_SLOTS] = Some(serial),
             None => self.last_flush = Some(serial),
         });
@@ -201,8 +198,7 @@ impl Guesses {
     #[inline]
     pub(super) fn take_affected(&mut self, spec: &Spec, args: &[&[u8]], mut visit: impl FnMut(ConnectionId, u64)) {
         if self.is_any_waiting() && !guesses_always() {
-            for_each_change(spec, args, &mut |key| {
-                let hash = key.map(name_hash);
+            for_each_change(spec, args, |hash| {
                 let affected = (hash.unwrap_or(0), 0)..=(hash.unwrap_or(u64::MAX), u64::MAX);
                 self.waiting
                     .extract_if(affected, |_, _| true)
@@ -215,7 +211,7 @@ impl Guesses {
     #[inline]
     pub(super) fn note_applying(&mut self, spec: &Spec, args: &[&[u8]], is_own: bool, keyspace: &Keyspace) {
         if !self.wanted.is_empty() {
-            for_each_change(spec, args, &mut |key| self.wanted.note_write(key, is_own, keyspace));
+            for_each_write(spec, args, |spec, args| self.wanted.note_write(spec, args, is_own, keyspace));
         }
     }
 

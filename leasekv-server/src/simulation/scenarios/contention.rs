@@ -22,6 +22,7 @@ struct Contest<'a> {
     take: &'a str,
     /// It may have several lines. In all requests, `#` stands for a unique word.
     release: &'a str,
+    database: usize,
     round_trip: Duration,
     hold: Duration,
     /// The time between a failed attempt and the next one. After a release, a client tries again at once.
@@ -32,6 +33,7 @@ struct Contest<'a> {
 const USUAL: Contest = Contest {
     take: TAKE,
     release: "DEL mutex",
+    database: 0,
     round_trip: Duration::from_millis(10),
     hold: Duration::from_millis(10),
     retry: Duration::from_millis(10),
@@ -50,6 +52,10 @@ impl Contest<'_> {
             let first_at = world.cluster.now + self.retry * number as u32 / 15;
             (world.connect_standalone(number % 3), 0, Some((self.take, first_at)))
         }));
+        for (client, sent, _) in clients.iter_mut().filter(|_| self.database > 0) {
+            world.send(*client, &format!("SELECT {}", self.database));
+            *sent += 1;
+        }
         let (mut winners, mut holders) = (Vec::new(), Vec::new());
         while winners.len() < self.hand_overs {
             world.run_for((self.hold / 1_000).max(MS / 2));
@@ -98,6 +104,11 @@ fn the_clients_of_each_member_get_a_contended_lock() {
     [2 * MS, 10 * MS]
         .into_iter()
         .for_each(|round_trip| Contest { release: RELEASE, round_trip, ..USUAL }.assert_is_fair());
+}
+
+#[test]
+fn a_contended_lock_is_fair_in_another_database_too() {
+    Contest { database: 3, ..USUAL }.assert_is_fair();
 }
 
 /// The clients retry as rarely as those of redis-py's `Lock`. Attempts in `ONCE` are always logged.
@@ -156,6 +167,34 @@ fn attempts_leave_the_log_once_a_holder_keeps_the_lock_and_renews_it() {
             world.run_for(20 * MS);
             assert_eq!(ask(&mut world, waiter, TAKE), ("$-1".to_owned(), false), "{renewal}");
         }
+    }
+}
+
+#[test]
+fn an_idle_queue_and_a_kept_lock_leave_the_log_although_their_values_are_large() {
+    let large = "x".repeat(5_000);
+    let take = format!("SET mutex {large} NX");
+    for (poll, change, meanwhile) in [
+        ("RPOPLPUSH jobs taken", format!("RPUSH jobs {large}"), "EXISTS jobs"),
+        (&take, "DEL mutex".to_owned(), "PEXPIRE mutex 90000"),
+    ] {
+        let mut world = quiet_world(1, Plan::default());
+        let members = [0, 1, 2].map(|member| world.connect_standalone(member));
+        let poll_at_each = |world: &mut World| {
+            members.map(|client| {
+                world.run_for(10 * MS);
+                ask(world, client, poll).1
+            })
+        };
+        for client in members.repeat(2) {
+            ask(&mut world, client, &change);
+            poll_at_each(&mut world);
+        }
+        let logged = Vec::from_iter((0..30).map(|_| {
+            ask(&mut world, members[0], meanwhile);
+            poll_at_each(&mut world)
+        }));
+        assert!(logged[0].contains(&true) && logged[29] == [false; 3], "{meanwhile}: {logged:?}");
     }
 }
 
