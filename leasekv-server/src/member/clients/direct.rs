@@ -33,6 +33,7 @@ use super::unconfirmed::Unconfirmed;
 use crate::member::log::{Batch, Core, Progress, is_confirmed};
 use crate::member::options::Options;
 use crate::redis::Error;
+use crate::redis::op::Op;
 use leasekv::consensus::{LogId, Time};
 
 /// A proposal whose first entry is in the log.
@@ -207,7 +208,8 @@ impl Requests {
     pub(crate) fn settle_stalled_trial(&mut self, reported: Option<bool>, given_up: &GivenUp, clients: &mut Clients) {
         let Some(InFlight { unsent, proposal, .. }) = self.proposed.back_mut() else { return };
         let Some((earlier, ending)) = proposal.ending_without_last.take() else { return };
-        let direct = proposal.requests.last().filter(|last| reported.is_none() && given_up.drops(last));
+        let is_dropped = |last: &&Submitted| given_up.drops(last) && last.spec.op != Op::Once;
+        let direct = proposal.requests.last().filter(|_| reported.is_none()).filter(is_dropped);
         let closed = BTreeSet::from_iter(direct.map(|last| last.connection));
         if reported.unwrap_or(direct.is_some()) {
             unsent.truncate(earlier);

@@ -28,7 +28,7 @@
 //! A script of six seconds outlasts each retry of its own client. Its trial has changed nothing yet, so it can be dropped
 //! too. It is the last request of that trial, because a trial ends after a slow request. The leader therefore logs the
 //! outcome in parts: the earlier requests at once, and the slow one after the next poll. If its client has given up, the
-//! last part lacks its writes.
+//! last part lacks its writes. A `ONCE` is kept, because its retry then gets the stored reply at once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -134,6 +134,8 @@ pub(crate) struct Tried {
     pub ticket: Ticket,
     /// Whether its origin has since reported that the client has [given up](crate::member::clients::GivenUp).
     pub has_given_up: bool,
+    /// Whether it is a `ONCE`, whose outcome is kept even then.
+    is_once: bool,
 }
 
 impl Inbox {
@@ -231,8 +233,10 @@ impl Inbox {
             given_up.clear();
         }
         // If the last tried write is dropped, all later ones of its connection must be dropped too.
-        if let Some(last) =
-            self.last_tried.as_mut().filter(|it| it.ticket.run == run && given_up.contains(&it.ticket.number))
+        if let Some(last) = self
+            .last_tried
+            .as_mut()
+            .filter(|it| !it.is_once && it.ticket.run == run && given_up.contains(&it.ticket.number))
         {
             last.has_given_up = true;
             given_up.extend(writes.keys().filter(|number| writes.get(number) == writes.get(&last.ticket.number)));
@@ -482,7 +486,7 @@ impl Inbox {
     /// Returns `false` if the trial has deferred the request, which then stays in the parcel.
     fn try_request(&mut self, from: Id, parcel: &mut AcceptedParcel, trial: &mut Trial<'_>, log: &Log<Batch>) -> bool {
         let ticket = parcel.next;
-        self.last_tried = Some(Tried { ticket, has_given_up: false });
+        let tried = self.last_tried.insert(Tried { ticket, has_given_up: false, is_once: false });
         parcel.next.number += 1;
         let item = parcel.items.pop_front().expect("a queued parcel has a request");
         let Some(protocol) = item.protocol() else {
@@ -491,6 +495,7 @@ impl Inbox {
         };
         let (args, rest) = unpack(&parcel.writes[parcel.logged_bytes..]).expect("the parcel was checked");
         let spec = spec_of(&args).expect("the parcel was checked");
+        tried.is_once = spec.op == Op::Once;
         let logged_before = std::mem::replace(&mut parcel.logged_bytes, parcel.writes.len() - rest.len());
         if parcel.dropped.remove(&ticket.number) {
             trial.mark(Mark::Reply(ticket, DROPPED));

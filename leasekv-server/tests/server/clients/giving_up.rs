@@ -280,6 +280,52 @@ fn a_long_script_whose_client_has_timed_out_at_a_follower_changes_nothing() {
     assert_a_retried_script_runs_once(&cluster, cluster.standalone_address(follower));
 }
 
+/// Starts a script of over five seconds, which counts its runs in the key `name`. `prefix` comes before its `EVAL`.
+fn begin_long_script(cluster: &Cluster, leader: usize, address: SocketAddr, prefix: &str, name: &str) -> Client {
+    let line = "EVAL \"redis.log(redis.LOG_WARNING, 'begun #.') local from = os.clock() \
+        while os.clock() - from < 5.2 do end return redis.call('INCR', '#')\" 0";
+    let mut client = Client::connect(address).expect("it listens");
+    client.send(format!("{prefix} {}\r\n", line.replace('#', name)).as_bytes()).expect("it is open");
+    cluster.await_log(leader, &format!("begun {name}."));
+    client
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_long_script_in_once_completes_although_its_client_has_timed_out() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let mut observer = cluster.standalone_client(follower);
+    for (name, address) in [("direct", cluster.address(leader)), ("forwarded", cluster.standalone_address(follower))] {
+        let client = begin_long_script(&cluster, leader, address, &format!("ONCE {name}"), name);
+        sleep(LONG_TIMEOUT);
+        drop(client);
+        observer.submit(&["SET", "behind", "all"]);
+        assert_eq!(observer.submit(&["GET", name]), Value::bulk("1"), "{name}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_long_script_whose_client_waits_completes_although_another_client_of_its_port_has_timed_out() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let mut observer = cluster.standalone_client(follower);
+    for (name, address) in [("direct", cluster.address(leader)), ("forwarded", cluster.standalone_address(follower))] {
+        let mut patient = begin_long_script(&cluster, leader, address, "", name);
+        let other = send_lines(Client::connect(address).expect("it listens"), "INCR #", name);
+        sleep(LONG_TIMEOUT);
+        drop(other);
+        assert_eq!(patient.read().expect("a reply"), Value::Integer(1), "{name}");
+        observer.submit(&["SET", "behind", "all"]);
+        assert_eq!(observer.submit(&["GET", name]), Value::bulk("1"), "{name}");
+    }
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn after_a_long_script_of_the_leader_the_writes_of_clients_that_have_timed_out_are_dropped() {
