@@ -249,14 +249,23 @@ impl Routes {
         let told = self.send_commit_to_answerer(consensus);
         self.dispatch(consensus);
         self.retry(consensus);
-        // A trial follows a quorum's acknowledgement. So no client waits for it, and it replaces no heartbeat.
-        if self.attempt.is_none() && self.unanswered.is_trial_due(self.progress_at) {
+        if self.may_try_route(consensus) {
             self.send_route(consensus, None);
         }
         self.poll(consensus, told);
         let in_doubt = self.doubts_quorum(consensus);
         consensus.send_heartbeats(in_doubt);
         self.note_silence(consensus);
+    }
+
+    /// Whether to try a route, although none has worked lately. A trial follows a quorum's acknowledgement, so no client
+    /// waits for it, and it replaces no heartbeat.
+    fn may_try_route<C: Command>(&self, consensus: &Consensus<C>) -> bool {
+        // Under load, some entry always lacks a quorum. The trial then needs an instant without other appends, because
+        // its response is recognised by the time of sending.
+        let is_sent_now = |(_, progress): (Id, &Progress)| progress.contact.sent_at == consensus.now();
+        let has_sent_now = || consensus.replicator().is_some_and(|it| it.followers().any(is_sent_now));
+        self.unanswered.is_trial_due(self.progress_at) && (self.attempt.is_none() || !has_sent_now())
     }
 
     fn log_doubt<C: Command>(&mut self, consensus: &Consensus<C>) {

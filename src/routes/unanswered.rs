@@ -51,7 +51,7 @@ impl UnansweredRoutes {
 
     /// Forgets all routes if one has arrived. Its last follower has then echoed the time at which it was sent.
     pub(super) fn note_response<C: Command>(&mut self, consensus: &Consensus<C>) {
-        let echoed = |id| Some(consensus.replicator()?.find(id)?.contact.echoed);
+        let echoed = |id| Some(consensus.replicator()?.find(id)?.contact.last_echo);
         if self.0.iter().any(|&(end, sent_at)| echoed(end) == Some(sent_at)) {
             if self.are_too_many() {
                 info!("a route has worked: sending along routes again");

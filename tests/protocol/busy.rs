@@ -72,20 +72,43 @@ impl BusyCluster {
         }
         counts
     }
+
+    /// Cuts all links between followers.
+    fn separate_followers(&mut self) {
+        let followers = || self.cluster.nodes.keys().copied().filter(|&id| id != LEADER);
+        self.cluster.cut_links = followers().flat_map(|from| followers().map(move |to| (from, to))).collect();
+    }
 }
 
 /// On routes, a follower answers the puts. Without them, the leader does.
 #[test]
 fn puts_keep_to_routes_while_routes_work() {
-    for size in [5, 7] {
+    for (size, dead, loss) in [(5, 0, 0.0), (7, 0, 0.0), (5, 2, 0.0), (9, 0, 0.1)] {
         for seed in 0..SEEDS {
-            let mut busy = BusyCluster::new(size, 0.0, seed);
+            let mut busy = BusyCluster::new(size, loss, seed);
+            for id in 1..=dead {
+                busy.cluster.node(Id(id)).alive = false;
+            }
             busy.put_for(1);
             let counts = busy.put_for(3);
             assert!(
                 counts.answers_of_followers > 2 * PUTS_PER_SECOND && counts.answers_of_leader == 0,
-                "{size} replicas, seed {seed}: {counts:?}"
+                "{size} replicas, {dead} dead, loss {loss}, seed {seed}: {counts:?}"
             );
         }
+    }
+}
+
+#[test]
+fn puts_take_few_messages_again_once_the_followers_reach_each_other() {
+    for seed in 0..SEEDS {
+        let mut busy = BusyCluster::new(5, 0.0, seed);
+        let before = busy.put_for(1);
+        busy.separate_followers();
+        busy.put_for(5);
+        busy.cluster.cut_links.clear();
+        busy.put_for(2);
+        let after = busy.put_for(1);
+        assert!(after.messages * 10 < before.messages * 12, "seed {seed}: {before:?}, then {after:?}");
     }
 }

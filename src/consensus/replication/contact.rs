@@ -28,6 +28,8 @@ pub(crate) struct Contact {
     pub round_sent_at: Time,
     /// The latest time that the follower has echoed with a receipt.
     pub echoed: Time,
+    /// The time that its last receipt has echoed. That is before `echoed` if another append has overtaken this one.
+    pub last_echo: Time,
 }
 
 impl Contact {
@@ -43,6 +45,7 @@ impl Contact {
             busy_at: Time::ZERO,
             round_sent_at: Time::ZERO,
             echoed: Time::ZERO,
+            last_echo: Time::ZERO,
         }
     }
 

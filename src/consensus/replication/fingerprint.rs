@@ -27,6 +27,7 @@ impl Contact {
             // The searches that use these hashes request no rounds.
             round_sent_at: _,
             echoed: _,
+            last_echo: _,
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;
