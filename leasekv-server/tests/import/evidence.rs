@@ -12,7 +12,7 @@ use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 use crate::proxy::Proxy;
 
-pub(super) const NO_LIBRARIES: &str = "; left out: the source's libraries of functions; both sides are equal\n";
+const NO_LIBRARIES: &str = "; left out: the source's libraries of functions; both sides are equal\n";
 
 pub(crate) fn the_last_line_names_libraries_that_are_left_out() {
     for (has_library, has_rights) in [(true, true), (true, false), (false, false)] {

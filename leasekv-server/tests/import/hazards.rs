@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
 
 use super::contents::{assert_equal, info_number, repeat, send};
-use super::evidence::{NO_LIBRARIES, replica_of};
+use super::evidence::replica_of;
 use super::follower::Follower;
 use super::libraries::load;
 use super::memory::leave_room;
@@ -82,6 +82,8 @@ pub(crate) fn play(program: &str, seed: u64) {
     let admit = |source: &Redis| {
         add_user(&mut source.client());
         send(&mut source.client(), rights);
+        // Without this right, an import of a source with libraries is refused before any hazard.
+        send(&mut source.client(), "ACL SETUSER mover +function|list");
     };
     let (mut source, target) = (Redis::start_program(program, &["--maxmemory-policy", policy]), Cluster::start(1, &[]));
     admit(&source);
@@ -151,7 +153,7 @@ pub(crate) fn play(program: &str, seed: u64) {
         if status == Some(0) {
             assert!(new_master.is_none(), "{setup}: {said}");
             let [theirs, ours] = [source.client(), target.client(0)].map(|mut it| it.submit(&["FCALL", "f", "0"]));
-            assert!(theirs == ours || said.ends_with(NO_LIBRARIES), "{setup}: {theirs:?}, {ours:?}: {said}");
+            assert!(theirs == ours, "{setup}: {theirs:?}, {ours:?}: {said}");
             return assert_equal(source.client(), target.client(0));
         }
         assert_eq!(status, Some(1), "{setup}: {said}");
