@@ -43,6 +43,7 @@ const TARGETS: &[&str] = &[
     "leasekv::replica",
     "leasekv::routes",
     "leasekv::routes::silence",
+    "leasekv::routes::unanswered",
     "leasekv::stored::opening",
     "leasekv_sim::drivers::virtual_time::speaker",
     "leasekv_sim::network",

@@ -39,8 +39,8 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
-//! | `guesses` | picks the writes that will probably change nothing, which then need no log entry |
 //! | `contention` | finds the locks for which several members' clients compete, whose attempts are logged |
+//! | `guesses` | picks the writes that will probably change nothing, which then need no log entry |
 //! | `unsettled` | keeps a connection's requests in order across the origin's queues |
 //! | `origin` | the requests of this member's clients |
 //! | `read_index` | the ReadIndex requests that wait until the leader has confirmed its leadership |
