@@ -20,6 +20,19 @@ pub(crate) fn reserve(buffer: &mut Vec<u8>, additional: usize) {
     }
 }
 
+/// The memory of a vector's unused capacity.
+#[inline]
+pub(crate) fn spare_bytes<T>(buffer: &Vec<T>) -> usize {
+    (buffer.capacity() - buffer.len()) * size_of::<T>()
+}
+
+/// Frees memory if most of a vector is unused. The gap between the two factors keeps repeated calls cheap.
+pub(crate) fn shrink<T>(buffer: &mut Vec<T>) {
+    if buffer.capacity() > 4 * buffer.len() {
+        buffer.shrink_to(2 * buffer.len());
+    }
+}
+
 /// Appends `bytes`. Owned bytes are not copied if the buffer is empty.
 pub(crate) fn append<'a>(buffer: &mut Vec<u8>, bytes: impl Into<Cow<'a, [u8]>>) {
     match bytes.into() {

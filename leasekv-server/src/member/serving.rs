@@ -289,6 +289,7 @@ impl Member {
         let bytes = (self.core.options.max_reply_bytes / 2).min(room.budget / 4);
         self.clients.paused.max_turn_bytes = Some(bytes.min(4 * REPLY_BYTES_PER_TURN.get()));
         self.clients.paused.room = room;
+        self.keyspace().channels().room_for_notifications = Some(room.budget / 2);
     }
 
     /// The memory of the table of keys that clients' caches hold, in bytes.

@@ -278,6 +278,10 @@ impl Member {
                 }
             }
         }
+        // Writes that were held back may have been dropped or redirected since.
+        if !(self.core.is_behind() || self.core.is_leading() && has_queued(&self.requests, &self.forwarding.inbox)) {
+            self.core.note_waiting(false);
+        }
         self.proposer.end_turn(last, &mut self.core, &mut self.requests);
     }
 

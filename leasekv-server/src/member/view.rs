@@ -10,7 +10,7 @@ use super::clients::tracking::TrackingStats;
 use super::clients::{ConnectionId, Port};
 use super::cluster::goal::Health;
 use super::forwarding::{Availability, Mistake, makes};
-use super::log::{Batch, Core, Leadership, is_confirmed};
+use super::log::{Batch, Leadership, is_confirmed};
 use super::peers::Peers;
 use super::peers::handshake::TimeReport;
 use super::proposing::has_queued;
@@ -171,20 +171,40 @@ impl Member {
     /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read
     /// from clients.
     pub fn has_room(&self) -> bool {
+        // Pending replies count towards the limit too, because a short request may have a long reply. If the leader
+        // fails, all waiting requests may have to be held until there is a new one. So their number is kept well below
+        // `max_held_requests`.
+        self.has_room_beside(self.buffered_bytes(), self.core.options.max_held_requests / 4 * 3)
+            && !self.succession.is_stopping_alone(&self.core)
+    }
+
+    /// Whether there is memory and time for a short read. Writes may wait for long, so they leave some room for that.
+    pub(crate) fn has_room_for_read(&self) -> bool {
         self.can_resume() && !self.succession.is_stopping_alone(&self.core)
     }
 
     /// Whether there is memory and time to resume paused reads. Unlike new requests, these are still served during a
     /// shutdown.
     pub(crate) fn can_resume(&self) -> bool {
-        // Pending replies count towards the limit too, because a short request may have a long reply. If the leader
-        // fails, all waiting requests may have to be held until there is a new one. So their number is kept well below
-        // `max_held_requests`.
-        let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
-        self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
-            && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() + clients.served.bytes()
-                < options.max_gathered_bytes.min(clients.paused.room.budget / 4)
+        self.has_room_beside(self.clients.replies.bytes(), self.core.options.max_held_requests * 7 / 8)
+    }
+
+    #[inline]
+    fn has_room_beside(&self, bytes: usize, max_requests: usize) -> bool {
+        self.waiting_for_log() + self.requests.held() < max_requests
+            && bytes < self.core.options.max_gathered_bytes.min(self.clients.paused.room.budget / 4)
             && self.reads.has_time()
+    }
+
+    /// The bytes of the requests that wait, and of the replies that the driver has not taken yet.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        let Member { clients, requests, forwarding, .. } = self;
+        requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() + clients.served.bytes()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn reply_bytes(&self) -> usize {
+        self.clients.replies.bytes()
     }
 
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no

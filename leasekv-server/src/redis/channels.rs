@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::glob::try_match;
 use super::op::Op;
+use super::packed::{pack, packed_capacity, unpack_next};
+use crate::buffer;
 
 /// The most work for matching a pattern, for each byte of the pattern and the channel's name. Only a pattern with more
 /// bytes than this behind a `*` can need more.
@@ -21,8 +23,6 @@ const STEPS_PER_BYTE: usize = 128;
 
 /// The most memory for the notifications of one turn, in bytes. A subscriber that would get a further one is disconnected.
 const MAX_NOTIFIED_BYTES: usize = 128 << 20;
-/// The memory of a message besides its channel and text.
-const MESSAGE_BYTES: usize = 64;
 
 /// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
 pub(crate) const MAX_CHANGED: usize = 70_000;
@@ -71,6 +71,34 @@ impl ChannelKind {
     }
 }
 
+/// Published messages in one buffer. One command can cause a million short ones, and allocations of their own would take
+/// several times their length.
+#[derive(Debug, Default)]
+pub struct Messages {
+    /// Each is packed as its channel and its text. One for a shard channel has a third word.
+    packed: Vec<u8>,
+    count: usize,
+}
+
+impl Messages {
+    fn push(&mut self, words: &[&[u8]]) {
+        buffer::reserve(&mut self.packed, packed_capacity(words));
+        pack(words, &mut self.packed);
+        self.count += 1;
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The messages, each with its channel's kind and name.
+    pub fn iter(&self) -> impl Iterator<Item = (ChannelKind, &[u8], &[u8])> {
+        std::iter::successors(unpack_next(&self.packed), |(_, rest)| unpack_next(rest)).map(|(words, _)| {
+            (if words.len() > 2 { ChannelKind::Shard } else { ChannelKind::Ordinary }, words[0], words[1])
+        })
+    }
+}
+
 /// A member's Pub/Sub state: its subscribers and their undelivered messages.
 #[derive(Debug, Default)]
 pub struct Channels {
@@ -80,12 +108,12 @@ pub struct Channels {
     pub by_pattern: Subscribers,
     /// The `SSUBSCRIBE` subscribers, by channel name.
     pub by_shard_name: Subscribers,
-    /// Published messages that await delivery, as (channel, payload). Messages without subscribers are dropped.
-    pub messages: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The positions in `messages` of those for shard channels, in ascending order.
-    sharded: Vec<usize>,
+    /// Published messages that await delivery. Messages without subscribers are dropped.
+    messages: Messages,
     /// The memory of the keyspace notifications among `messages`, in bytes.
     notified_bytes: usize,
+    /// What the clients' budget allows for them; `None` if there is no budget.
+    pub(crate) room_for_notifications: Option<usize>,
     /// The subscribers that have missed a message, with the reason. They must be disconnected.
     pub missed: BTreeMap<u64, &'static str>,
     /// How many of the last `messages` announce a new leader to Sentinel clients.
@@ -195,6 +223,15 @@ impl Channels {
 
     /// Keeps a message for delivery, and returns the number of its receivers.
     pub fn publish(&mut self, channel: &[u8], text: &[u8]) -> usize {
+        let count = self.count_receivers(channel);
+        if count > 0 {
+            self.messages.push(&[channel, text]);
+        }
+        count
+    }
+
+    /// Counts the receivers of a message, and drops the patterns that take too long to match.
+    fn count_receivers(&mut self, channel: &[u8]) -> usize {
         let mut count = self.by_name.get(channel).map_or(0, BTreeSet::len);
         self.by_pattern.retain(|pattern, subscribers| {
             let matched = matches_quickly(pattern, channel);
@@ -207,9 +244,6 @@ impl Channels {
             }
             matched.is_ok()
         });
-        if count > 0 {
-            self.messages.push((channel.to_vec(), text.to_vec()));
-        }
         count
     }
 
@@ -217,21 +251,22 @@ impl Channels {
     pub(crate) fn publish_sharded(&mut self, channel: &[u8], text: &[u8]) -> usize {
         let count = self.by_shard_name.get(channel).map_or(0, BTreeSet::len);
         if count > 0 {
-            self.sharded.push(self.messages.len());
-            self.messages.push((channel.to_vec(), text.to_vec()));
+            self.messages.push(&[channel, text, b""]);
         }
         count
     }
 
     /// Publishes a keyspace notification. These need a limit, because they can be much larger than the writes.
     pub(super) fn notify(&mut self, channel: &[u8], text: &[u8]) {
-        if self.publish(channel, text) == 0 {
+        if self.count_receivers(channel) == 0 {
             return;
         }
-        self.notified_bytes += channel.len() + text.len() + MESSAGE_BYTES;
-        if self.notified_bytes > MAX_NOTIFIED_BYTES {
-            self.messages.pop();
-            self.note_missed(ChannelKind::Ordinary, channel, "there were too many keyspace notifications at once");
+        self.notified_bytes += packed_capacity(&[channel, text]);
+        match self.notified_bytes > self.room_for_notifications.unwrap_or(usize::MAX).min(MAX_NOTIFIED_BYTES) {
+            true => {
+                self.note_missed(ChannelKind::Ordinary, channel, "there were too many keyspace notifications at once")
+            }
+            false => self.messages.push(&[channel, text]),
         }
     }
 
@@ -240,13 +275,16 @@ impl Channels {
         self.missed.extend(receivers.into_iter().map(|number| (number, reason)));
     }
 
-    /// Takes the messages that await delivery, each with its channel's kind and name.
-    pub fn take_messages(&mut self) -> impl Iterator<Item = (ChannelKind, Vec<u8>, Vec<u8>)> + use<> {
+    /// The length of the messages that await delivery.
+    #[cfg(test)]
+    pub(crate) fn message_bytes(&self) -> usize {
+        self.messages.packed.len()
+    }
+
+    /// Takes the messages that await delivery.
+    pub fn take_messages(&mut self) -> Messages {
         self.notified_bytes = 0;
-        let mut sharded = std::mem::take(&mut self.sharded).into_iter().peekable();
-        std::mem::take(&mut self.messages).into_iter().enumerate().map(move |(position, (channel, text))| {
-            (sharded.next_if_eq(&position).map_or(ChannelKind::Ordinary, |_| ChannelKind::Shard), channel, text)
-        })
+        std::mem::take(&mut self.messages)
     }
 
     /// Drops the messages that await delivery, because they may be older than the subscriptions. They may also be newer,
@@ -255,9 +293,9 @@ impl Channels {
     /// `predate_start` means that the messages were sent before this process started, so that no subscriber has a claim
     /// to them. A notification still counts, because its write may have committed only now.
     pub(crate) fn drop_old_messages(&mut self, predate_start: bool) {
-        for (kind, channel, _) in self.take_messages() {
+        for (kind, channel, _) in self.take_messages().iter() {
             if !predate_start || channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@") {
-                self.note_missed(kind, &channel, "it has missed messages while this member caught up");
+                self.note_missed(kind, channel, "it has missed messages while this member caught up");
             }
         }
     }
@@ -376,20 +414,24 @@ mod tests {
             channels.publish_sharded(b"shard", b"text");
             channels.notify(b"__keyevent@0__:del", b"key");
             channels.drop_old_messages(predate_start);
-            assert!(channels.missed.keys().eq(missed) && channels.messages.is_empty(), "{:?}", channels.missed);
+            assert!(channels.missed.keys().eq(missed) && channels.messages.count() == 0, "{:?}", channels.missed);
         }
     }
 
     #[test]
-    fn notifications_beyond_128_mib_at_once_lose_their_subscribers() {
-        let mut channels = Channels { notified_bytes: (128 << 20) - 1_500, ..Channels::default() };
-        channels.by_name.insert(b"events"[..].into(), BTreeSet::from([1]));
-        for missed in [0, 1] {
+    fn notifications_beyond_their_room_or_128_mib_at_once_lose_their_subscribers() {
+        for (room_for_notifications, limit) in [(None, 128 << 20), (Some(1 << 30), 128 << 20), (Some(4 << 20), 4 << 20)]
+        {
+            let mut channels =
+                Channels { notified_bytes: limit - 1_500, room_for_notifications, ..Channels::default() };
+            channels.by_name.insert(b"events"[..].into(), BTreeSet::from([1]));
+            for missed in [0, 1] {
+                channels.notify(b"events", &[0; 1_000]);
+                assert_eq!((channels.messages.count(), channels.missed.len()), (1, missed));
+            }
+            assert_eq!(channels.take_messages().iter().count(), 1);
             channels.notify(b"events", &[0; 1_000]);
-            assert_eq!((channels.messages.len(), channels.missed.len()), (1, missed));
+            assert_eq!(channels.messages.count(), 1, "the count begins again");
         }
-        assert_eq!(channels.take_messages().count(), 1);
-        channels.notify(b"events", &[0; 1_000]);
-        assert_eq!(channels.messages.len(), 1, "the count begins again");
     }
 }

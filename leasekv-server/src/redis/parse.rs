@@ -10,6 +10,7 @@ use super::inline;
 use super::keyspace::MAX_VALUE_BYTES;
 use super::number::integer;
 use super::packed::Args;
+use crate::buffer;
 
 /// The maximum length in bytes of an inline request, or of a header line such as `*3` or `$5`.
 const MAX_LINE_BYTES: usize = 64 * 1024;
@@ -112,6 +113,22 @@ impl Parser {
     /// The memory for the positions of an incomplete request's arguments, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of_val(self.arg_ranges.as_slice())
+    }
+
+    /// The memory that is kept for later requests, in bytes.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        buffer::spare_bytes(&self.arg_ranges) + self.inline.capacity()
+    }
+
+    /// Frees that memory.
+    pub(crate) fn shrink(&mut self) {
+        buffer::shrink(&mut self.arg_ranges);
+        self.inline = Vec::new();
+    }
+
+    /// The length that an incomplete request has at least, by what it has announced.
+    pub(crate) fn needed_bytes(&self) -> usize {
+        self.needed_bytes
     }
 
     /// Whether the request has failed because it exceeds the [`Limits`].

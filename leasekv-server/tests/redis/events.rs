@@ -59,8 +59,8 @@ pub(crate) fn compare_commands(redis: &Redis, sequences: u64, random_commands: i
             both.ours(&mut keyspace, command);
             both.ours(&mut keyspace, &end);
             let mut ours = Vec::new();
-            for (_, channel, text) in keyspace.channels().take_messages() {
-                encode_request(&[b"pmessage", PATTERN, &channel, &text], &mut ours);
+            for (_, channel, text) in keyspace.channels().take_messages().iter() {
+                encode_request(&[b"pmessage", PATTERN, channel, text], &mut ours);
             }
             let mut theirs = Vec::new();
             while !theirs.ends_with(b"__key\r\n$3\r\nend\r\n") {

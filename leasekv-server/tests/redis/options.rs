@@ -91,8 +91,8 @@ pub(crate) fn compare(protocol: Protocol) {
             assert_eq!(text(&ours), text(theirs), "{setting:?}, after\n{}", format_commands(&commands[..=number]));
         }
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-        for (_, channel, text) in keyspace.channels().take_messages() {
-            encode_request(&[&b"pmessage"[..], b"__key*", &channel, &text], &mut ours);
+        for (_, channel, text) in keyspace.channels().take_messages().iter() {
+            encode_request(&[&b"pmessage"[..], b"__key*", channel, text], &mut ours);
         }
         while !theirs.ends_with(b"__key\r\n$3\r\nend\r\n") {
             let mut byte = [0];

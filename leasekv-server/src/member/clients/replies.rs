@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::request::ConnectionId;
 use crate::budget::Budget;
 use crate::buffer;
@@ -46,6 +48,13 @@ pub enum Invalidation {
     All,
 }
 
+/// The clients that have read a key, sorted by ID.
+pub(super) type Readers = SmallVec<ConnectionId, 2>;
+
+/// An invalidation with its receivers. One write can invalidate thousands of keys for thousands of clients each, so an item
+/// for each pair would take several times the memory that the tracking table has counted.
+pub(super) type Invalidations = (Readers, Invalidation);
+
 /// One outcome or invalidation in [`Replies`]. `Reply` and `Redirect` hold the length of their bytes in the shared
 /// buffer.
 #[derive(Clone, Debug)]
@@ -54,7 +63,7 @@ enum Slot {
     LongReply(Vec<u8>),
     Redirect(usize),
     Close,
-    Invalidation(Invalidation),
+    Invalidations(Box<Invalidations>),
 }
 
 /// The outcomes of requests on several connections, in the order in which they were added.
@@ -130,8 +139,12 @@ impl Replies {
         self.slots.push((to, Slot::Redirect(self.shared.len() - start)));
     }
 
-    pub(crate) fn invalidate(&mut self, to: ConnectionId, invalidation: Invalidation) {
-        self.slots.push((to, Slot::Invalidation(invalidation)));
+    pub(super) fn invalidate(&mut self, all: Vec<Invalidations>) {
+        for invalidations in all {
+            // `add_within` needs the connection of the last item.
+            self.slots
+                .extend(invalidations.0.last().copied().map(|last| (last, Slot::Invalidations(invalidations.into()))));
+        }
     }
 
     /// The reply that was just added. Empty if the last item is not a reply.
@@ -203,7 +216,10 @@ impl Replies {
                 Slot::Redirect(length) => Outgoing::Redirect(next(length)),
                 Slot::Close if self.flooded.contains(&connection) => Outgoing::Flooded,
                 Slot::Close => Outgoing::Close,
-                Slot::Invalidation(invalidation) => Outgoing::Invalidation(invalidation),
+                Slot::Invalidations(all) => {
+                    all.0.iter().for_each(|reader| give(*reader, Outgoing::Invalidation(all.1.clone())));
+                    continue;
+                }
             };
             give(connection, outgoing);
         }

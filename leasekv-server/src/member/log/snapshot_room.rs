@@ -4,6 +4,9 @@
 //! can thus double the memory. The leader cannot refuse it, because each member takes its snapshots at other times. But
 //! the copy goes away by itself once it is written, and waiting for that changes no result.
 //!
+//! Reads must see all committed entries, so an entry that waits stops them too. The leader therefore holds back writes a
+//! little earlier, before it proposes them.
+//!
 //! A copy that others read may stay for hours. So after [`MAX_WAIT`], backups and checkpoints are aborted. Transfers
 //! of snapshots have [their own rule](super::sending). A snapshot for the member's own disk is awaited to its end.
 //!
@@ -15,6 +18,7 @@ use std::time::Duration;
 use super::batch::Record;
 use super::core::Core;
 use super::transfers::Keys;
+use crate::redis::request_limits::threshold_step;
 use leasekv::consensus::Time;
 
 const MAX_WAIT: Duration = Duration::from_secs(20);
@@ -42,6 +46,24 @@ impl Core {
                 self.receiving.keys = Keys::TooLarge(self.keyspace().shortage(0));
             }
         }
+        self.note_waiting(must_wait)
+    }
+
+    /// Whether the leader must not propose these lists of packed writes yet. The step of room that it keeps is for the entries
+    /// in flight.
+    pub(crate) fn must_hold_back<'w>(&mut self, lists: impl Iterator<Item = &'w [u8]>) -> bool {
+        let mut lists = lists.filter(|writes| !writes.is_empty()).peekable();
+        let must_wait = lists.peek().is_some()
+            && self.store.keyspace.must_wait_for_copy(|keyspace| {
+                let step = keyspace.process().map_or(0, |process| threshold_step(process.limit()));
+                step + lists.map(|writes| keyspace.unshared_bytes(writes)).sum::<usize>()
+            });
+        // An earlier entry may be waiting to be applied.
+        if self.is_behind() { must_wait } else { self.note_waiting(must_wait) }
+    }
+
+    /// Records whether writes wait for a copy, and returns that.
+    pub(crate) fn note_waiting(&mut self, must_wait: bool) -> bool {
         let now = self.consensus.now();
         self.store.waiting_since = must_wait.then(|| self.store.waiting_since.unwrap_or(now));
         if must_wait {
@@ -64,7 +86,7 @@ impl Core {
             || self.store.waiting_since.is_some_and(|since| self.now().since(since) >= MAX_WAIT)
     }
 
-    /// When to check again whether the next entry can be applied. `None` unless it waits.
+    /// When to check again whether the next entry can be proposed or applied. `None` unless it waits.
     pub(crate) fn next_check_of_copy(&self) -> Option<Time> {
         match self.receiving.keys {
             _ if self.receiving.awaits_copies => Some(self.now() + PAUSE),

@@ -67,7 +67,7 @@ pub(crate) struct Store {
     pub applied: Index,
     /// The last checkpoint that was applied, until the event loop takes it.
     pub checkpoint: Option<Checkpoint>,
-    /// Since when the next entry waits for the copies of the keys to be freed.
+    /// Since when the next entry, or the leader's next proposal, waits for the copies of the keys to be freed.
     pub waiting_since: Option<Time>,
     /// The entries through this index are dropped, however short the log is.
     pub erased_through: Index,

@@ -116,7 +116,8 @@ impl Agenda {
     /// Whether the leader has something to propose without further input.
     pub(crate) fn is_urgent(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         // Requests are left over if long reads used up the time budget of the last turn.
-        let has_leftovers = has_queued(requests, inbox) && core.has_applied_all();
+        let has_leftovers =
+            has_queued(requests, inbox) && core.has_applied_all() && core.next_check_of_copy().is_none();
         (matches!(self.upgrade, Upgrade::Due(_)) || has_leftovers) && self.may_propose(core, requests, inbox)
     }
 
@@ -225,7 +226,7 @@ impl Proposer {
         }
     }
 
-    /// Carries out [`Step::Append`]. Returns `false` if the requests have to wait for their trial.
+    /// Carries out [`Step::Append`]. Returns `false` if the requests have to wait for their trial, or for memory.
     ///
     /// `clock` is read again after a trial, which can take seconds.
     pub(crate) fn append(
@@ -252,6 +253,10 @@ impl Proposer {
         );
         let mut load = proposal.load() + forwarded;
         let all_writes = || std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
+        if core.must_hold_back(all_writes()) {
+            requests.put_back(proposal);
+            return false;
+        }
         for writes in load.may_claim.then(all_writes).into_iter().flatten() {
             any_write(writes, |spec, args| {
                 load.growth += core.keyspace().claimed_bytes(spec, args);

@@ -122,6 +122,27 @@ fn a_follower_whose_entries_wait_for_a_copy_takes_only_a_short_backlog_and_the_r
     assert_eq!(machines.member_mut(follower).keyspace().len(), 500);
 }
 
+#[test]
+fn reads_are_answered_while_the_leaders_writes_wait_for_a_backup() {
+    let mut machines = upgraded_cluster(3);
+    let leader = machines.leader();
+    write(&mut machines, 520);
+    let backup = machines.member_mut(leader).keyspace().lend();
+    // That is enough to apply the write, but not for the entries that could be in flight beside it.
+    Process::of(machines.member_mut(leader), MIB / 2);
+    let writer = machines.send(leader, Protocol::Resp2, "del k0");
+    machines.run(15 * SECOND);
+    assert_eq!((machines.submit("exists k0"), machines.reply(writer)), (":1".to_owned(), None));
+    assert!(!machines.member_mut(leader).needs_memory_of_copies());
+    machines.run(6 * SECOND);
+    assert!(machines.member_mut(leader).needs_memory_of_copies());
+
+    drop(backup);
+    machines.run(SECOND);
+    assert_eq!(machines.reply(writer), Some(":1"));
+    assert!(!machines.member_mut(leader).needs_memory_of_copies());
+}
+
 /// A slow read uses up each turn, so the requests behind it are caught in each of their queues.
 #[test]
 fn no_waiting_request_is_answered_from_freed_keys() {

@@ -57,7 +57,7 @@ fn a_field_ends_at_its_time_and_the_key_with_its_last_field() {
     let mut at = |ms| {
         keyspace.set_time(ms);
         let messages = keyspace.channels().take_messages();
-        let events: Vec<_> = messages.into_iter().map(|(_, _, text)| text.escape_ascii().to_string()).collect();
+        let events: Vec<_> = messages.iter().map(|(_, _, text)| text.escape_ascii().to_string()).collect();
         let mut invalidations = 0;
         keyspace.take_changes(|change| invalidations += usize::from(change == Change::Expired(b"h"[..].into())));
         (run(&mut keyspace, "hpttl h fields 2 a b"), events.join(" "), invalidations, keyspace.next_expiry_ms())

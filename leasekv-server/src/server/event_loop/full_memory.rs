@@ -69,7 +69,7 @@ impl FullMemory {
         match self.for_room.advance(now, shared.statistics().refused_for_room.take(), false) {
             Some(Change::Began) => warn!(
                 "refusing requests (OOM) for the memory limit of the leader, of a majority or of this member; the keys take \
-                 {used} bytes. Run `leasekv-server status`, and delete keys or raise the limits that it names"
+                 {used} bytes. Run `leasekv-server status`, which names the limit and what fills it"
             ),
             Some(Change::Ended { refused }) => info!(
                 "no longer refusing requests for a memory limit: {refused} refused, none in the last {} s",

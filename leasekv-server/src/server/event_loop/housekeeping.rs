@@ -56,7 +56,7 @@ impl Housekeeping {
         }
         system::resident_bytes().inspect(|bytes| shared.node.member.note_resident_bytes(*bytes));
         follow_memory_limits(shared);
-        recount_shared_messages(shared);
+        shrink_and_recount(shared);
         clients::disconnect_stalled(polled_at, shared);
         members::disconnect_silent(polled_at, shared);
         self.protect_caches(now, shared, output);
@@ -135,12 +135,13 @@ fn abort_copies(shared: &mut Shared) {
     unsent.into_iter().for_each(|index| close_now(index, shared));
 }
 
-/// Updates the memory accounting of the connections with unsent output. Subscribers share the buffer of a long
+/// Frees the connections' unused buffers, and counts their unsent output again. Subscribers share the buffer of a long
 /// published message, and each is charged an equal part of it. When some subscribers have received the message and
 /// released the buffer, the share of the remaining ones grows.
-fn recount_shared_messages(shared: &mut Shared) {
-    for index in indices_where(shared, |connection| connection.stuck_since.is_some()) {
+fn shrink_and_recount(shared: &mut Shared) {
+    for index in indices_where(shared, |it| it.stuck_since.is_some() || it.measured_usage.overhead > 0) {
         if let Some(mut connection) = shared.connections.take(index) {
+            connection.shrink();
             connection.output.recount();
             shared.connections.put_back(connection);
         }

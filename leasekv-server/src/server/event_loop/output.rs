@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::closing::{close, close_now, unblock_if_closed};
 use super::lingering::Lingering;
+use crate::buffer;
 use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Outgoing};
 use crate::redis::reply::Shape;
@@ -181,6 +182,7 @@ impl Output {
             return;
         };
         connection.is_dirty = false;
+        connection.stream.limit_tls_buffer(shared.connections.room_for_overhead());
         let sent_early = connection.client_mut().map_or(0, |client| std::mem::take(&mut client.sent_early));
         let mut sent_bytes = sent_early;
         let before = connection.output.len() + sent_early;
@@ -213,11 +215,7 @@ impl Output {
             Err(error) => return close(&connection, &error.to_string(), shared),
             Ok(true) => connection.stuck_since = None,
             Ok(false) => {
-                // Free memory if most of the buffer is unused.
-                let bytes = connection.output.buffer_mut();
-                if bytes.capacity() > 4 * bytes.len() {
-                    bytes.shrink_to(2 * bytes.len());
-                }
+                buffer::shrink(connection.output.buffer_mut());
                 let now = shared.node.now();
                 // Output is left. Restart the stall timer if some bytes were sent, and otherwise keep it running.
                 let has_moved = connection.output.len() < before;

@@ -11,6 +11,12 @@ use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 use super::system::{self, TcpStream};
 use crate::buffer;
 
+/// The bounds for the bytes that are encrypted at once. Each write takes a system call, and rustls's default is the upper one.
+const MIN_TLS_BUFFER_BYTES: usize = 4 << 10;
+const MAX_TLS_BUFFER_BYTES: usize = 64 << 10;
+/// What rustls takes to assemble a record of the greatest length, and for its plaintext.
+const RECEIVED_RECORD_BYTES: usize = 48 << 10;
+
 /// A non-blocking connection. Reads and writes that are not possible now fail with [`ErrorKind::WouldBlock`].
 ///
 /// After any event of the socket, both reading and writing should be tried: with TLS, a write may first have to read
@@ -64,6 +70,24 @@ impl Stream {
     /// plain TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
     pub(crate) fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
+    }
+
+    /// Limits how much is encrypted ahead. What the socket does not accept stays in rustls, as a copy for each connection,
+    /// even of a message that thousands share.
+    pub(crate) fn limit_tls_buffer(&mut self, bytes: usize) {
+        if let Stream::Accepted(stream) = self {
+            stream.conn.set_buffer_limit(Some(bytes.clamp(MIN_TLS_BUFFER_BYTES, MAX_TLS_BUFFER_BYTES)));
+        }
+    }
+
+    /// The memory that rustls takes for records. It does not report one that has arrived in part, so that is assumed
+    /// `amid_long_input`.
+    pub(crate) fn tls_bytes(&mut self, amid_long_input: bool) -> usize {
+        let Stream::Accepted(stream) = self else { return 0 };
+        // Each read processes its packets, so this call only returns the sizes.
+        let Ok(sizes) = stream.conn.process_new_packets() else { return 0 };
+        let has_record = amid_long_input || sizes.plaintext_bytes_to_read() > 0;
+        sizes.tls_bytes_to_write() + if has_record { RECEIVED_RECORD_BYTES } else { 0 }
     }
 
     /// Closes the sending direction.
@@ -185,6 +209,8 @@ pub(crate) struct Output {
     earlier_bytes: usize,
     /// The sum of `others_bytes` over the parts in `earlier`.
     others_bytes: usize,
+    /// The sum of their unused capacities.
+    spare_bytes: usize,
     /// The last buffer, to which new output is appended.
     bytes: Vec<u8>,
     /// The number of bytes that are already sent from the first buffer: the front of `earlier`, or `bytes` if `earlier`
@@ -202,6 +228,7 @@ impl Output {
             earlier: VecDeque::new(),
             earlier_bytes: 0,
             others_bytes: 0,
+            spare_bytes: 0,
             bytes: Vec::new(),
             sent: 0,
             idle_capacity,
@@ -226,6 +253,7 @@ impl Output {
         for bytes in [Arc::new(std::mem::take(&mut self.bytes)), long].into_iter().filter(|it| !it.is_empty()) {
             let mut part = Part { bytes, others_bytes: 0 };
             self.earlier_bytes += part.bytes.len();
+            self.spare_bytes += buffer::spare_bytes(&part.bytes);
             self.others_bytes += part.count_others_bytes();
             self.earlier.push_back(part);
         }
@@ -240,6 +268,12 @@ impl Output {
     /// with other connections, only this connection's share counts.
     pub(crate) fn held_bytes(&self) -> usize {
         self.earlier_bytes + self.bytes.len() - self.others_bytes
+    }
+
+    /// The memory besides [`held_bytes`](Self::held_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        let part_bytes = size_of::<Part>() + size_of::<Vec<u8>>();
+        self.spare_bytes + buffer::spare_bytes(&self.bytes) + self.earlier.capacity() * part_bytes
     }
 
     /// The number of unsent bytes.
@@ -268,6 +302,7 @@ impl Output {
             if let Some(done) = self.earlier.pop_front_if(|part| part.bytes.len() == self.sent) {
                 (self.earlier_bytes, self.sent) = (self.earlier_bytes - done.bytes.len(), 0);
                 self.others_bytes -= done.others_bytes;
+                self.spare_bytes -= buffer::spare_bytes(&done.bytes);
             }
             match to.write(&self.earlier.front().map_or(&self.bytes, |part| &part.bytes)[self.sent..]) {
                 // With TLS, this means that rustls's own buffer is full, because the socket has blocked.
@@ -285,7 +320,7 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
-        (self.earlier, self.earlier_bytes, self.others_bytes) = (VecDeque::new(), 0, 0);
+        (self.earlier, self.earlier_bytes, self.others_bytes, self.spare_bytes) = (VecDeque::new(), 0, 0, 0);
         self.bytes.clear();
         self.bytes.shrink_to(self.idle_capacity);
         self.sent = 0;

@@ -27,6 +27,7 @@
 use std::time::Duration;
 
 use super::client::Client;
+use super::client_budget::SHORT_BYTES;
 use super::commands::versions::Verdict;
 use super::commands::{channels, monitor, standalone, transactions};
 use super::connections::Connection;
@@ -88,6 +89,8 @@ pub(super) enum Decision<'a> {
 pub(super) enum Hold {
     /// Enough memory for a long reply of this estimated size.
     Memory { reply_bytes: usize },
+    /// [Capacity](Facts::has_room) in the member.
+    Room,
     /// The end of the [startup check](Facts::is_starting). In that check, a sole voter waits for up to a second, in
     /// case another server reports that the voter's data is outdated.
     Start,
@@ -143,6 +146,17 @@ impl Load {
     fn is_full(self, server: &impl Facts) -> bool {
         self.own_bytes + self.others_bytes >= server.max_buffer_bytes()
     }
+
+    /// Whether the client may add a reply of `wanted_bytes` although the budget is used up.
+    ///
+    /// The first clients may have taken the whole budget, so equal shares for the others would double it. Hence what a client
+    /// holds must also be within an equal share of what is left up to the ceiling. That stops slow readers early, and leaves
+    /// room for the clients that hold nothing.
+    fn has_share_for(self, wanted_bytes: usize, server: &impl Facts) -> bool {
+        let bytes = self.own_bytes + wanted_bytes;
+        let left = server.ceiling_bytes().saturating_sub(self.own_bytes + self.others_bytes);
+        bytes < share(server) && (bytes < SHORT_BYTES || self.own_bytes * server.client_count() + wanted_bytes < left)
+    }
 }
 
 /// Decides whether a parsed request runs, is held or is refused. `admission` is the result of [`admit`] from before the
@@ -158,6 +172,9 @@ pub(super) fn decide<'a>(
     let sent = request.sent;
     if admission == Admission::Refuse {
         return Decision::Refuse(Refusal::NoRoom);
+    }
+    if admission == Admission::RunShortRead && !is_short_read(request) {
+        return Decision::Hold(Hold::Room);
     }
     if !client.has_client_slot && !slots::is_for_operators(sent) {
         return Decision::Refuse(Refusal::NoSlot);
@@ -231,6 +248,12 @@ pub(super) fn decide<'a>(
     Decision::Run(spec)
 }
 
+/// Whether a request is short, and is answered without a log entry.
+fn is_short_read(request: &Request<'_>) -> bool {
+    let is_read = |spec: &&Spec| spec.kind != Kind::Write && !matches!(spec.op, Op::Exec | Op::Watch);
+    request.spec.as_ref().is_ok_and(is_read) && request.args.iter().map(|arg| arg.len()).sum::<usize>() <= SHORT_BYTES
+}
+
 /// Whether a request submits nothing to the member, or only a read that does not block.
 fn may_follow_expensive_read(spec: &Spec, args: &[&[u8]], client: &Client) -> bool {
     match spec.op {
@@ -300,6 +323,9 @@ fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
 pub(crate) enum Admission {
     /// The request is parsed. It runs unless a check that depends on its command holds or refuses it.
     Run,
+    /// The member is full of requests, which may be writes that wait for long. The request is parsed, and held unless it is a
+    /// short read. This is only for a client without unanswered requests, so `--max-clients` bounds the sum.
+    RunShortRead,
     /// The request stays unread for now, which applies backpressure to the client.
     Wait,
     /// The request is answered with an error.
@@ -322,7 +348,7 @@ enum Awaited {
     CatchingUp,
     /// Memory for replies, which is freed when this client or others read their replies.
     Memory,
-    /// The number, size or expected work of unanswered requests must fall below the limit for this client, or for the whole member.
+    /// The number, size or expected work of unanswered requests must fall below the limit for this client.
     RequestCapacity,
 }
 
@@ -346,13 +372,12 @@ fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Optio
         || client.awaits_start && server.is_starting()
     {
         Some(Awaited::CatchingUp)
-    } else if load.is_full(server) && load.own_bytes + client.wanted_bytes >= share(server) {
+    } else if load.is_full(server) && !load.has_share_for(client.wanted_bytes, server) {
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING.get()
         || client.expected_bytes() >= MAX_EXPECTED_BYTES.get()
         || client.has_full_window()
         || load.has_paused_reads
-        || !server.has_room()
     {
         Some(Awaited::RequestCapacity)
     } else {
@@ -367,11 +392,12 @@ pub(super) fn admit(client: &Client, load: Load, server: &impl Facts, now: Time)
         return Admission::Refuse;
     }
     match awaited(client, load, server, now) {
-        None => Admission::Run,
+        None if server.has_room() => Admission::Run,
+        None if client.waiting() == 0 && !client.awaits_room && server.has_room_for_read() => Admission::RunShortRead,
         Some(Awaited::Memory) if load.stuck_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT) => {
             Admission::Refuse
         }
-        Some(_) => Admission::Wait,
+        _ => Admission::Wait,
     }
 }
 

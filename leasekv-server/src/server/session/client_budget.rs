@@ -13,10 +13,16 @@
 //! | subscriptions | `commands::channels` | a new one gets `OOM`, unless the client has few |
 //! | blocked requests with many keys | `admission` | a new one gets `OOM` |
 //! | tracked keys | the member's `tracking` | the oldest are invalidated |
+//! | keyspace notifications that await delivery | `redis::channels` | beyond half of the budget, their subscribers are closed |
+//! | unused capacity, and the buffers of TLS | `connections` | it is freed, and less is encrypted ahead |
 //! | unsent bytes in the kernel | `TCP_NOTSENT_LOWAT` | they stay in the server, and count as replies |
 //!
 //! Requests, replies, blocked requests and tracked keys each keep a quarter of the budget, however much the others hold.
 //! Otherwise subscriptions, which never drain, would stop all replies. `--max-buffers` also limits each, except blocked requests.
+//!
+//! Slow clients can hold their part for long. So clients that need little may exceed it, together by up to a half.
+//!
+//! The tests in `simulation::memory` check that these counts are complete.
 
 use super::connections::BufferUsage;
 use super::unsent::UnsentBytes;
@@ -54,24 +60,25 @@ impl ClientBudget {
         ClientBudget { bytes: (held.saturating_add_signed(room) / 2).max(ALWAYS_ALLOWED_BYTES), tracked_bytes }
     }
 
-    fn beside(self, others_bytes: usize) -> usize {
-        self.bytes.saturating_sub(others_bytes).max(self.bytes / 4)
+    /// The budget for a kind of which `own_bytes` are held.
+    fn beside_others(self, usage: BufferUsage, own_bytes: usize) -> usize {
+        self.bytes.saturating_sub(usage.bytes() + self.tracked_bytes - own_bytes).max(self.bytes / 4)
     }
 
     pub(crate) fn for_requests(self, usage: BufferUsage) -> usize {
-        self.beside(usage.replies + usage.waiters + self.tracked_bytes)
+        self.beside_others(usage, usage.requests)
     }
 
     pub(crate) fn for_replies(self, usage: BufferUsage) -> usize {
-        self.beside(usage.requests + usage.waiters + self.tracked_bytes)
+        self.beside_others(usage, usage.replies)
     }
 
     pub(crate) fn for_waiters(self, usage: BufferUsage) -> usize {
-        self.beside(usage.requests + usage.replies + self.tracked_bytes)
+        self.beside_others(usage, usage.waiters)
     }
 
     pub(crate) fn for_tracking(self, usage: BufferUsage) -> usize {
-        self.beside(usage.bytes())
+        self.beside_others(usage, self.tracked_bytes)
     }
 
     /// The unsent bytes that the kernel may hold for each of `clients`, which together get an eighth of the budget.

@@ -9,9 +9,12 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::client::Client;
+use super::client_budget::SHORT_BYTES;
 use super::closings::Closings;
 use super::monitors::Monitors;
 use super::unsent::UnsentBytes;
+use crate::buffer::{shrink, spare_bytes};
+use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 use crate::redis::rights::Users;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
@@ -24,8 +27,7 @@ const INDEX_BITS: u32 = 20;
 /// number. This limit keeps IDs below 2^53, so that JavaScript clients can represent them exactly.
 const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 
-/// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
-/// idle.
+/// An output buffer shrinks to this capacity when everything is sent.
 const IDLE_OUTPUT_CAPACITY: usize = 4 << 10;
 
 /// An incoming connection, from a Redis client or another member.
@@ -95,11 +97,13 @@ pub(crate) struct BufferUsage {
     pub displaced: usize,
     /// The member's memory for a blocked request with many keys. `--max-buffers` does not count it.
     pub waiters: usize,
+    /// The unused capacity of the buffers, and the buffers of TLS. `--max-buffers` does not count it.
+    pub overhead: usize,
 }
 
 impl BufferUsage {
     pub(crate) fn bytes(self) -> usize {
-        self.requests + self.replies + self.waiters
+        self.requests + self.replies + self.waiters + self.overhead
     }
 
     /// Replaces one connection's part of a total.
@@ -109,6 +113,7 @@ impl BufferUsage {
         self.expected = self.expected - before.expected + now.expected;
         self.displaced = self.displaced - before.displaced + now.displaced;
         self.waiters = self.waiters - before.waiters + now.waiters;
+        self.overhead = self.overhead - before.overhead + now.overhead;
         debug_assert!(self.expected + self.displaced <= self.replies, "both are parts of the replies");
     }
 }
@@ -165,7 +170,8 @@ impl Connection {
     }
 
     /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
-    fn buffer_usage(&self, unsent_bytes: UnsentBytes) -> BufferUsage {
+    fn buffer_usage(&mut self, unsent_bytes: UnsentBytes) -> BufferUsage {
+        let tls_bytes = self.stream.tls_bytes(self.begun_bytes() >= SHORT_BYTES);
         match &self.remote {
             Remote::Client(client) => BufferUsage {
                 requests: self.input.len() + client.queued_bytes(),
@@ -174,9 +180,16 @@ impl Connection {
                 expected: client.expected_bytes(),
                 displaced: self.output.held_bytes().min(unsent_bytes.displaced()),
                 waiters: client.waiter_bytes(),
+                overhead: spare_bytes(&self.input) + self.output.spare_bytes() + client.spare_bytes() + tls_bytes,
             },
             _ => BufferUsage::default(),
         }
+    }
+
+    /// Frees the capacity of the buffers that are mostly unused.
+    pub(crate) fn shrink(&mut self) {
+        shrink(self.output.buffer_mut());
+        self.client_mut().into_iter().for_each(Client::shrink);
     }
 
     /// Writes the error replies for requests that were refused for lack of memory, but only once all earlier replies
@@ -332,8 +345,17 @@ impl Connections {
         }
     }
 
+    /// The [overhead](BufferUsage::overhead) that the connections may still keep. A busy connection needs its buffers again in
+    /// the next turn, so it keeps them while there is room. Those of idle ones are freed once a second.
+    pub(crate) fn room_for_overhead(&self) -> usize {
+        ALWAYS_ALLOWED_BYTES.saturating_sub(self.buffer_usage.overhead)
+    }
+
     /// Returns a connection to the table after `take`, and updates the total memory use of all clients.
     pub(crate) fn put_back(&mut self, mut connection: Box<Connection>) {
+        if self.room_for_overhead() == 0 {
+            connection.shrink();
+        }
         let now = connection.buffer_usage(self.unsent_bytes);
         self.buffer_usage.replace(connection.measured_usage, now);
         connection.measured_usage = now;

@@ -30,8 +30,12 @@ pub(super) trait Facts {
     fn can_catch_up(&self, client: &Client, now: Time) -> bool;
     /// Whether the member has capacity for more requests.
     fn has_room(&self) -> bool;
+    /// Whether it has capacity for a short read, which need not wait for the writes that it holds.
+    fn has_room_for_read(&self) -> bool;
     /// The memory limit for the replies to all clients, in bytes.
     fn max_buffer_bytes(&self) -> usize;
+    /// What the replies may take if clients below their share exceed that limit.
+    fn ceiling_bytes(&self) -> usize;
     fn client_count(&self) -> usize;
     /// The reply to a request that takes `bytes` of memory, if the process would then reach `threshold`.
     fn lack_of_room(&self, threshold: Threshold, bytes: usize) -> Option<Error>;
@@ -74,9 +78,17 @@ impl Facts for Shared {
         self.member().has_room()
     }
 
+    fn has_room_for_read(&self) -> bool {
+        self.member().has_room_for_read()
+    }
+
     #[inline]
     fn max_buffer_bytes(&self) -> usize {
         self.reply_budget()
+    }
+
+    fn ceiling_bytes(&self) -> usize {
+        self.reply_ceiling()
     }
 
     #[inline]

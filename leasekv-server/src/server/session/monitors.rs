@@ -19,7 +19,7 @@ pub(crate) struct Monitors {
     /// transaction ran, and later lines wait behind them.
     pub(super) held: VecDeque<Lines>,
     /// The memory used by `held`, in bytes.
-    pub(super) held_bytes: usize,
+    pub(crate) held_bytes: usize,
 }
 
 /// The `MONITOR` output for one request, one command called by a script, or all commands of one transaction.

@@ -95,12 +95,12 @@ pub(crate) fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shar
         let request = Request { sent, args, spec, has_caught_up };
         // A client in an operator slot has sent an application's command. Move it to a client slot if one is free.
         // Otherwise `decide` refuses the request.
-        if !caller.client.has_client_slot && admission == Admission::Run && !slots::is_for_operators(sent) {
+        if !caller.client.has_client_slot && admission != Admission::Refuse && !slots::is_for_operators(sent) {
             caller.client.has_client_slot = slots::count_as_client(caller.connection_id, shared);
         }
 
         let decision = decide(caller.client, &request, admission, load, shared, now);
-        caller.client.wanted_bytes = 0;
+        (caller.client.wanted_bytes, caller.client.awaits_room) = (0, false);
         match decision {
             Decision::Run(spec) => {
                 caller.client.reply_mode.begin_request();
@@ -181,6 +181,7 @@ fn note_command(client: &mut Client, request: &Request<'_>, now: Time) {
 fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &mut Shared, now: Time) {
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
+        Hold::Room => caller.client.awaits_room = true,
         Hold::Start => caller.client.awaits_start = true,
         Hold::CatchUp => {
             submitting::catch_up(caller, shared, now);

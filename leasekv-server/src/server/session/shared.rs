@@ -48,6 +48,11 @@ impl Shared {
         self.settings.max_buffer_bytes.saturating_add(usage.displaced).min(self.budget.for_replies(usage))
     }
 
+    /// What the replies may take together, if clients below their share exceed [the budget](Self::reply_budget).
+    pub(super) fn reply_ceiling(&self) -> usize {
+        self.budget.for_replies(self.connections.buffer_usage) / 2 * 3
+    }
+
     /// The unread messages that a client may have when the [budget for replies](Self::reply_budget) is used up.
     pub(super) fn push_share(&self) -> usize {
         let Connections { clients, buffer_usage, unsent_bytes, .. } = self.connections;
@@ -55,12 +60,18 @@ impl Shared {
         configured.min(self.budget.for_replies(buffer_usage) / clients.max(1))
     }
 
-    /// The memory for the incomplete requests of all clients, in bytes. One more request must fit into `--max-buffers`.
+    /// The memory for the incomplete requests of all clients, in bytes.
     #[inline]
     pub(crate) fn request_budget(&self) -> usize {
+        (self.request_ceiling() / 8 * 7).min(self.budget.for_requests(self.connections.buffer_usage))
+    }
+
+    /// What they may take together, if short ones exceed that budget. One more request must fit into `--max-buffers`.
+    #[inline]
+    pub(crate) fn request_ceiling(&self) -> usize {
         let Settings { max_buffer_bytes, max_request_bytes, .. } = self.settings;
         let configured = max_buffer_bytes - max_request_bytes.min(max_buffer_bytes / 2);
-        configured.min(self.budget.for_requests(self.connections.buffer_usage))
+        configured.min(self.budget.for_requests(self.connections.buffer_usage) / 2 * 3)
     }
 
     /// This member's command statistics.

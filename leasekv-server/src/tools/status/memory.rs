@@ -4,6 +4,8 @@ use super::answer::{Answer, Answers};
 
 /// The room for writes counts as short below the memory limit divided by this.
 const SHORT_DIVISOR: u64 = 64;
+/// Clients count as the cause of that if they hold the memory limit divided by this.
+const CLIENTS_DIVISOR: u64 = 32;
 
 pub(super) fn notes(answers: &Answers) -> Vec<String> {
     let all = || answers.values().flatten();
@@ -37,9 +39,13 @@ fn short_room(answer: &Answer) -> Option<String> {
     let (member, limit, room) =
         (answer.field("member")?, answer.number("memory_limit")?, answer.number("memory_room")?);
     (room < limit / SHORT_DIVISOR).then(|| {
+        let remedy = match answer.number("mem_clients_normal").filter(|bytes| *bytes >= limit / CLIENTS_DIVISOR) {
+            Some(bytes) => format!("Its clients hold {} MiB: find them by tot-mem in CLIENT LIST", bytes >> 20),
+            None => "Delete keys".to_owned(),
+        };
         format!(
-            "member {member} has {} MiB left for writes, of a memory limit of {} MiB that other programs may share. Delete \
-             keys, or raise the limit",
+            "member {member} has {} MiB left for writes, of a memory limit of {} MiB that other programs may share. \
+             {remedy}, or raise the limit",
             room >> 20,
             limit >> 20
         )
@@ -90,5 +96,13 @@ mod tests {
     fn a_member_has_a_note_shortly_before_its_room_is_used_up() {
         let notes = notes_for(&[[512, 256, 8], [512, 256, 7]]);
         assert!(notes.len() == 1 && notes[0].starts_with("member 2 has 7 MiB left"), "{notes:?}");
+    }
+
+    #[test]
+    fn the_note_names_the_clients_if_they_hold_much() {
+        for (mib, remedy) in [(15, "Delete keys"), (16, "Its clients hold 16 MiB")] {
+            let info = format!("member:1\nmemory_limit:{}\nmemory_room:0\nmem_clients_normal:{}", 512 << 20, mib << 20);
+            assert!(short_room(&Answer { info }).is_some_and(|note| note.contains(remedy)), "{mib} MiB");
+        }
     }
 }

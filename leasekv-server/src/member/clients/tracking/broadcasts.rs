@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::member::clients::replies::{Invalidation, Key};
+use crate::member::clients::replies::{Invalidation, Invalidations, Key};
 use crate::member::clients::request::ConnectionId;
 
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl Broadcasts {
     }
 
     /// For each prefix with changed keys, adds one invalidation for each of its clients to `to`.
-    pub(super) fn take_invalidations(&mut self, to: &mut Vec<(ConnectionId, Invalidation)>) {
+    pub(super) fn take_invalidations(&mut self, to: &mut Vec<Invalidations>) {
         for (prefix, keys) in std::mem::take(&mut self.changed) {
             let (all, skipped): (Arc<[Key]>, BTreeSet<_>) =
                 (keys.keys().cloned().collect(), keys.values().flatten().collect());
@@ -65,7 +65,7 @@ impl Broadcasts {
                     keys.iter().filter(|(_, writer)| **writer != Some(*client)).map(|(key, _)| Key::clone(key));
                 let keys = if skipped.contains(client) { of_others.collect() } else { Arc::clone(&all) };
                 if !keys.is_empty() {
-                    to.push((*client, Invalidation::Keys(keys)));
+                    to.push(([*client].into(), Invalidation::Keys(keys)));
                 }
             }
         }

@@ -34,7 +34,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use super::replies::Replies;
+use super::replies::{Invalidations, Readers, Replies};
 use super::request::{ConnectionId, Submitted, Viewers};
 use super::served::Served;
 use crate::redis::keyspace::observing::{Calls, Change};
@@ -128,7 +128,7 @@ pub(crate) struct Tracking {
     broadcasts: Broadcasts,
     active_client: Option<ActiveClient>,
     /// Invalidations that have not been added to the replies yet.
-    pending: Vec<(ConnectionId, Invalidation)>,
+    pending: Vec<Invalidations>,
     /// The tried requests whose writes are not all applied yet.
     tried: VecDeque<TriedRequest>,
     /// How many bytes of the current outcome are applied. `None` unless tried requests are waiting for their replies.
@@ -242,9 +242,9 @@ impl Tracking {
                 // The reply may show old values of the keys that the request has overwritten. Invalidate those keys,
                 // unless that is already done.
                 let unreported = footprint.overwritten.into_iter().filter(|key| changed.get(&**key) == Some(&false));
-                self.pending.extend(unreported.map(|key| (connection, Invalidation::Keys([key].into()))));
+                self.pending.extend(unreported.map(|key| ([connection].into(), Invalidation::Keys([key].into()))));
                 if footprint.is_incomplete && !changed.is_empty() {
-                    self.pending.push((connection, Invalidation::All));
+                    self.pending.push(([connection].into(), Invalidation::All));
                 }
             }
             if footprint.is_incomplete {
@@ -305,10 +305,7 @@ impl Tracking {
             self.broadcasts.take_invalidations(&mut self.pending);
             let destinations = served.destinations();
             let of_destination = |to: &_| destinations.get(to).map(|key| Invalidation::Keys([Key::from(*key)].into()));
-            let held = self
-                .pending
-                .extract_if(.., |(to, invalidation)| of_destination(to).as_ref() == Some(invalidation))
-                .collect();
+            let held = self.take_pending(|to, invalidation| of_destination(to).as_ref() == Some(invalidation));
             self.deliver(replies);
             self.pending = held;
         }
@@ -344,10 +341,18 @@ impl Tracking {
     /// Adds the pending invalidations to `replies`, unless they could overtake the reply to a tried request.
     pub(crate) fn deliver(&mut self, replies: &mut Replies) {
         if self.applied_bytes.is_none() {
-            std::mem::take(&mut self.pending)
-                .into_iter()
-                .for_each(|(to, invalidation)| replies.invalidate(to, invalidation));
+            replies.invalidate(std::mem::take(&mut self.pending));
         }
+    }
+
+    /// Removes and returns the pending invalidations that `is_taken` selects for a receiver.
+    fn take_pending(&mut self, is_taken: impl Fn(&ConnectionId, &Invalidation) -> bool) -> Vec<Invalidations> {
+        let mut taken = Vec::new();
+        for (readers, invalidation) in &mut self.pending {
+            let selected = readers.extract_if(.., |reader| is_taken(reader, invalidation));
+            taken.extend(selected.map(|reader| ([reader].into(), invalidation.clone())));
+        }
+        taken
     }
 
     /// Call this before the blocked `XREAD` of the client `reader` runs in the middle of an entry, and pass the result
@@ -367,9 +372,7 @@ impl Tracking {
                 "a blocked client has a tried request"
             );
             self.process_changes(keyspace);
-            self.pending
-                .extract_if(.., |(to, _)| *to == reader)
-                .for_each(|(to, invalidation)| replies.invalidate(to, invalidation));
+            replies.invalidate(self.take_pending(|to, _| *to == reader));
         }
         self.active_client.take()
     }
@@ -396,12 +399,12 @@ impl Tracking {
 
     /// Queues the invalidations for a change of `key`, for all affected clients except `skipped`. Returns the clients
     /// that had read the key.
-    fn invalidate(&mut self, key: &[u8], skipped: Option<ConnectionId>) -> table::Readers {
+    fn invalidate(&mut self, key: &[u8], skipped: Option<ConnectionId>) -> Readers {
         let affected = self.with_unknown_keys.extract_if(.., |connection| Some(*connection) != skipped);
-        self.pending.extend(affected.map(|connection| (connection, Invalidation::All)));
+        self.pending.extend(affected.map(|connection| ([connection].into(), Invalidation::All)));
         self.broadcasts.note_change(key, skipped);
         let Some((key, readers)) = self.table.remove(key) else {
-            return table::Readers::new();
+            return Readers::new();
         };
         self.notify_readers(key, readers.iter().copied().filter(|reader| Some(*reader) != skipped));
         readers
@@ -409,15 +412,14 @@ impl Tracking {
 
     /// Queues an invalidation of `key` for those `readers` that still track keys, and are not in `BCAST` mode.
     fn notify_readers(&mut self, key: Key, readers: impl Iterator<Item = ConnectionId>) {
-        let invalidation = Invalidation::Keys([key].into());
         let readers = readers.filter(|reader| self.modes.get(reader).is_some_and(|mode| mode.prefixes.is_empty()));
-        self.pending.extend(readers.map(|reader| (reader, invalidation.clone())));
+        self.pending.push((readers.collect(), Invalidation::Keys([key].into())));
     }
 
     fn invalidate_all(&mut self) {
         // Invalidating everything supersedes the pending invalidations. Replacing them keeps the list short, however
         // often a script flushes.
-        self.pending = self.modes.keys().map(|connection| (*connection, Invalidation::All)).collect();
+        self.pending = vec![(self.modes.keys().copied().collect(), Invalidation::All)];
         self.table = Table::default();
         self.with_unknown_keys.clear();
     }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smallvec::SmallVec;
-
-use crate::member::clients::replies::Key;
+use crate::member::clients::replies::{Key, Readers};
 use crate::member::clients::request::ConnectionId;
 
 /// The memory of a key in the table, besides its name and its readers.
@@ -12,12 +10,10 @@ const KEY_OVERHEAD_BYTES: usize = 192;
 /// The memory of one reader. It is doubled, because a list of readers has spare capacity.
 const READER_BYTES: usize = 2 * size_of::<ConnectionId>();
 
-/// The clients that have read a key, sorted by ID. Some of them may have stopped tracking since.
-pub(super) type Readers = SmallVec<ConnectionId, 2>;
-
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// Each key with its readers, and a serial number that orders the keys by age for eviction.
+    /// Each key with its readers, and a serial number that orders the keys by age for eviction. Some readers may have stopped
+    /// tracking since.
     by_name: BTreeMap<Key, (u64, Readers)>,
     by_serial: BTreeMap<u64, Key>,
     next_serial: u64,

@@ -123,11 +123,12 @@ fn printable(bytes: &[u8]) -> String {
 
 /// Shows the notifications since the last call, such as ` ⚑ xadd s ×3, #1 del k`.
 fn take_events(keyspace: &Keyspace) -> String {
-    let messages = std::mem::take(&mut keyspace.channels().messages);
-    let show = |equal: &[(Vec<u8>, Vec<u8>)]| {
-        let event = printable(&equal[0].0).replace("__keyevent@0__:", "").replace("__keyevent@", "#");
+    let taken = keyspace.channels().take_messages();
+    let messages = Vec::from_iter(taken.iter().map(|(_, channel, text)| (channel, text)));
+    let show = |equal: &[(&[u8], &[u8])]| {
+        let event = printable(equal[0].0).replace("__keyevent@0__:", "").replace("__keyevent@", "#");
         let times = if equal.len() > 1 { format!(" ×{}", equal.len()) } else { String::new() };
-        format!("{} {}{times}", event.replace("__:", " "), printable(&equal[0].1))
+        format!("{} {}{times}", event.replace("__:", " "), printable(equal[0].1))
     };
     let events: Vec<_> = messages.chunk_by(|a, b| a == b).map(show).collect();
     if events.is_empty() { String::new() } else { format!(" ⚑ {}", events.join(", ")) }

@@ -377,7 +377,7 @@ fn a_message_in_flight_is_not_delivered_by_a_trial_and_counts_for_later_random_c
     let [published, deleted] = ["publish news text", "del none"]
         .map(|first| try_after(&mut keyspace, &[&[first, "spop s 95"]], &["smembers s"]));
     assert_eq!(published, deleted);
-    assert!(keyspace.channels().messages.is_empty());
+    assert_eq!(keyspace.channels().take_messages().count(), 0);
 }
 
 #[test]

@@ -21,6 +21,9 @@ struct Server {
     is_cut_off: bool,
     is_catching_up: bool,
     is_crowded: bool,
+    /// Whether it is crowded only with writes.
+    holds_writes: bool,
+    ceiling_bytes: Option<usize>,
     lacks_memory: bool,
     reply_bytes: usize,
     /// `None` lets each request run.
@@ -52,8 +55,16 @@ impl Facts for Server {
         !self.is_crowded
     }
 
+    fn has_room_for_read(&self) -> bool {
+        !self.is_crowded || self.holds_writes
+    }
+
     fn max_buffer_bytes(&self) -> usize {
         BUFFER_BYTES
+    }
+
+    fn ceiling_bytes(&self) -> usize {
+        self.ceiling_bytes.unwrap_or(usize::MAX)
     }
 
     fn client_count(&self) -> usize {
@@ -144,6 +155,34 @@ fn without_memory_a_write_of_a_mebibyte_waits_for_earlier_replies_and_is_then_re
     assert_eq!(outcome(&client(|_| {}), "set a "), "Run");
     add_reads(&mut standalone, 1);
     assert_eq!(outcome(&standalone, "set a "), "EarlierReplies");
+}
+
+#[test]
+fn one_short_read_passes_the_writes_of_other_clients() {
+    let server = Server { is_crowded: true, holds_writes: true, ..Server::default() };
+    let [short, long] = [4_093, 4_094].map(|length| format!("get {}", "k".repeat(length)));
+    for (line, expected) in [(&*short, "Run"), ("ping", "Run"), (&long, "Room"), ("set a 1", "Room"), ("exec", "Room")]
+    {
+        assert_eq!(outcome(&client(|_| {}), line, &server), expected, "{line:.20}");
+    }
+    assert_eq!(outcome(&client(|it| it.awaits_room = true), "set a 1", &server), "Wait");
+    assert_eq!(outcome(&client(|it| add_reads(it, 1)), "get a", &server), "Wait");
+}
+
+#[test]
+fn slow_readers_stop_below_the_ceiling_and_leave_room_for_a_client_that_holds_nothing() {
+    let server = Server { ceiling_bytes: Some(1_500_000), ..Server::default() };
+    for (own_bytes, wanted_bytes, total, expected) in [
+        (0, 99_999, 1_400_000, Admission::Run),
+        (0, 50_000, 1_450_000, Admission::Wait),
+        (9_999, 0, 1_400_000, Admission::Run),
+        (10_000, 0, 1_400_000, Admission::Wait),
+        (4_095, 0, 2_000_000, Admission::Run),
+    ] {
+        let load = Load { own_bytes, others_bytes: total - own_bytes, ..IDLE };
+        let client = client(|it| it.wanted_bytes = wanted_bytes);
+        assert_eq!(admit(&client, load, &server, NOW), expected, "{load:?}, {wanted_bytes} wanted");
+    }
 }
 
 #[test]

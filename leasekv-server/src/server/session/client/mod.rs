@@ -56,6 +56,9 @@ const MAX_REFUSALS_PER_BATCH: usize = 10_000;
 /// value; the simulation also tries values down to `least`.
 const MAX_DELIVERIES: Budget = Budget { usual: 100_000, least: 2 };
 
+/// The memory of a watched key besides its name, in the client's set and in the keyspace.
+const WATCH_BYTES: usize = 100;
+
 /// The error [`NO_ROOM`], extended with the value of the limit.
 pub(super) fn no_room(max_buffer_bytes: usize) -> Error {
     Error::new(format!("{NO_ROOM}: the limit is {max_buffer_bytes} bytes"))
@@ -97,6 +100,8 @@ pub(crate) struct Client {
     /// Whether the client's requests wait until the startup check is over. In that check, a sole voter waits for up to
     /// a second, in case another server reports that the voter's data is outdated.
     pub(super) awaits_start: bool,
+    /// Whether the client's next request waits until the member has capacity for it.
+    pub(super) awaits_room: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
@@ -334,6 +339,7 @@ impl Client {
             must_drain: false,
             is_catching_up: false,
             awaits_start: false,
+            awaits_room: false,
             is_readonly: false,
             needs_leader: false,
             redirected_since: None,
@@ -536,6 +542,25 @@ impl Client {
         queue + self.backlog.expected_bytes + self.finished_bytes()
     }
 
+    /// The memory that neither [`held_bytes`](Self::held_bytes) nor [`queued_bytes`](Self::queued_bytes) counts.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        let Backlog { pending, held_replies, .. } = &self.backlog;
+        (pending.capacity() - pending.len()) * size_of::<Unanswered>()
+            + (held_replies.capacity() - self.finished_bytes())
+            + self.transaction.as_ref().map_or(0, |transaction| transaction.spare_bytes())
+            + self.parser.spare_bytes()
+    }
+
+    /// Frees the capacity that earlier requests have left.
+    pub(crate) fn shrink(&mut self) {
+        let Backlog { pending, observed, .. } = &mut self.backlog;
+        if pending.capacity() > 4 * pending.len() {
+            pending.shrink_to(2 * pending.len());
+            observed.shrink_to_fit();
+        }
+        self.parser.shrink();
+    }
+
     /// The length of the replies and messages that are ready but must wait their turn.
     pub(super) fn finished_bytes(&self) -> usize {
         self.backlog.held_replies.len() - self.backlog.held_offset
@@ -563,7 +588,7 @@ impl Client {
             + self.subscriptions.bytes
             + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes)
             + 2 * self.watches.len()
-            + self.watched.1 * size_of::<(usize, Vec<u8>)>()
+            + self.watched.1 * WATCH_BYTES
             + self.transaction_bytes()
             + self.parser.bytes()
     }

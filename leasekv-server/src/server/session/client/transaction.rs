@@ -6,6 +6,7 @@
 
 use std::mem::take;
 
+use crate::buffer;
 use crate::redis::database::with_prefix;
 use crate::redis::keyspace::{MAX_VALUE_BYTES, padding_bytes};
 use crate::redis::op::Op;
@@ -70,6 +71,10 @@ impl Transaction {
     /// The length of the queued commands, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.packed.len()
+    }
+
+    pub(super) fn spare_bytes(&self) -> usize {
+        buffer::spare_bytes(&self.packed)
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -220,6 +220,8 @@ impl PushBudget {
             return;
         }
         self.used = self.used.saturating_sub(output.own_len());
+        // One message can fill the buffers of all receivers before any of them is measured.
+        stream.limit_tls_buffer(self.fair_share / 4);
         // A socket error can be ignored here. It occurs again when the event loop flushes the connection.
         let _ = output.send(stream);
         client.sent_early += after - output.len();
@@ -272,25 +274,26 @@ pub(crate) fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<u
         }
     }
     // Announcements are at the end of the queue, after all published messages.
-    let published = registry.messages.len().saturating_sub(std::mem::take(&mut registry.announcements));
-    for (position, (kind, channel, text)) in registry.take_messages().enumerate() {
+    let messages = registry.take_messages();
+    let published = messages.count().saturating_sub(std::mem::take(&mut registry.announcements));
+    for (position, (kind, channel, text)) in messages.iter().enumerate() {
         let (is_announcement, is_event) =
-            (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
+            (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(channel));
         // A long payload is encoded once, and each receiver's output holds a reference to it. For the memory limits, a
         // receiver is charged the payload's size divided by the `Arc`'s reference count at the moment of delivery. So
         // create all references first. Otherwise the first receiver would be charged for the whole payload.
         let mut references = Vec::new();
         if text.len() >= MIN_SHARED_BYTES {
             let mut encoded = Vec::new();
-            Reply::new(Protocol::Resp2, &mut encoded).bulk(&text);
-            references.resize(registry.receivers_of(kind, &channel).count(), Arc::new(encoded));
+            Reply::new(Protocol::Resp2, &mut encoded).bulk(text);
+            references.resize(registry.receivers_of(kind, channel).count(), Arc::new(encoded));
         }
         // The whole payload is in memory already, so count it now, before the first receiver is checked against the
         // limit. `PushBudget::deliver` will add each receiver's part once more. To avoid counting it twice, the loop
         // subtracts that part before each delivery.
         let bytes_per_receiver = text.len().checked_div(references.len()).unwrap_or(0);
         budget.used += bytes_per_receiver * references.len();
-        for (connection_id, pattern) in registry.receivers_of(kind, &channel) {
+        for (connection_id, pattern) in registry.receivers_of(kind, channel) {
             let payload = references.pop();
             budget.used = budget.used.saturating_sub(bytes_per_receiver);
             let Some(connection) = connections.by_id(connection_id) else {
@@ -309,13 +312,13 @@ pub(crate) fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<u
                     (_, Some(_)) => b"pmessage",
                     (_, None) => b"message",
                 });
-                pattern.into_iter().chain([&*channel]).for_each(|word| reply.bulk(word));
+                pattern.into_iter().chain([channel]).for_each(|word| reply.bulk(word));
             };
             budget.deliver(connection, |client, output| match payload {
                 Some(text) => client.push_long_message(output, write_start, text),
                 None => client.push_message(output, |reply| {
                     write_start(reply);
-                    reply.bulk(&text);
+                    reply.bulk(text);
                 }),
             });
             mark_dirty(connection, dirty);

@@ -38,7 +38,7 @@ use leasekv::consensus::Time;
 
 /// The longest time for which an unanswered transaction delays later lines.
 const MAX_HOLD: Duration = Duration::from_secs(1);
-/// If the queued lines exceed this size, unanswered transactions no longer delay later lines.
+/// If the queued lines exceed this size, or a quarter of the clients' budget, unanswered transactions no longer delay later lines.
 const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Redis' reply to a monitor that reads or writes keys.
@@ -126,7 +126,7 @@ fn show(lines: Lines, shared: &mut Shared) {
 
 /// Sends the held lines that need not wait any longer, and drops those of transactions that have not run.
 fn release(shared: &mut Shared) {
-    let mut unanswered = Vec::new();
+    let (mut unanswered, max_bytes) = (Vec::new(), MAX_HELD_BYTES.min(shared.budget.bytes / 4));
     while let Some(lines) = shared.connections.monitors.held.pop_front() {
         let monitors = &mut shared.connections.monitors;
         let is_shown = match &lines.transaction {
@@ -137,7 +137,7 @@ fn release(shared: &mut Shared) {
                 // still run.
                 None if Arc::strong_count(has_run) == 1 => true,
                 None => {
-                    let holds_up = shared.node.now().since(*since) < MAX_HOLD && monitors.held_bytes <= MAX_HELD_BYTES;
+                    let holds_up = shared.node.now().since(*since) < MAX_HOLD && monitors.held_bytes <= max_bytes;
                     unanswered.push(lines);
                     if holds_up {
                         break;
