@@ -26,6 +26,7 @@
 //! | `short_runs`, `deadlines` | runs with dense faults, and with lasting ones |
 //! | `freezes` | runs in which clients give up on a member that stands still |
 //! | `health` | runs with one degraded member, and with strains that must raise no alarm |
+//! | `memory` | runs of one server, which compare the clients' budget with the allocator |
 //! | `scenarios` | tests of single cases |
 
 mod clients;
@@ -42,6 +43,7 @@ mod judge;
 mod limits;
 mod link_faults;
 mod machine;
+mod memory;
 mod mistakes;
 mod operators;
 mod process;

@@ -72,6 +72,8 @@ pub(super) struct System {
     pub(super) new_thread: Option<Tick>,
     /// The files of the machines whose members have freed their keys.
     pub(super) files: BTreeMap<usize, (SimulatedDisk, DirectoryOwner)>,
+    /// Whether the network's memory is left out of the allocator's figures, as the kernel's would be.
+    pub(super) hides_allocations: bool,
 }
 
 impl System {
@@ -84,6 +86,7 @@ impl System {
             stopwatch_tick,
             new_thread: None,
             files: BTreeMap::new(),
+            hides_allocations: false,
         }
     }
 
@@ -104,7 +107,14 @@ pub(super) fn with<R>(act: impl FnOnce(&mut System) -> R) -> R {
 }
 
 pub(super) fn with_network<R>(act: impl FnOnce(&mut Network) -> R) -> R {
-    with(|system| act(&mut system.network))
+    with(|system| {
+        if !system.hides_allocations {
+            return act(&mut system.network);
+        }
+        let mut result = None;
+        allocation_counter::opt_out(|| result = Some(act(&mut system.network)));
+        result.expect("it has run")
+    })
 }
 
 /// Calls `work` on a machine, and returns its result with the time that it has taken.

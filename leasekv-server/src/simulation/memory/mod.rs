@@ -1,0 +1,184 @@
+//! Checks that the [clients' budget](crate::server::session::client_budget) knows all memory that clients make a server hold.
+//!
+//! A buffer that nobody counts is harmless in a test with ten clients, and kills a member with ten thousand. So these runs
+//! compare the counts with the allocator's figure. One server serves a pool of connections, with or without TLS, which a seed
+//! takes through random [`loads`]. After each phase of a turn, and at its peak:
+//!
+//! ```text
+//! live bytes - keys - log <= counted bytes + a constant for each connection + what the server keeps for all of them
+//! ```
+//!
+//! What passes through the member counts three times, because the budget leaves room for two copies. The peak may also have one
+//! request's working memory, one buffer that is being moved, and the replies that the phase has sent, which counted until then.
+//! In the end, an idle connection must count nothing, and closing it must free no more than the constant.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | this one | the runs, and the bounds |
+//! | `measured` | the server, and the allocator's figures for it |
+//! | `pool` | the clients |
+//! | `loads` | what they send |
+
+mod loads;
+mod measured;
+mod pool;
+
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::system::{self, System};
+use super::{SECOND, pick, seeds_from_env};
+use loads::Load;
+use measured::{Figures, Measured};
+use pool::{Certificate, Pool};
+
+const KIB: usize = 1 << 10;
+/// What a connection may take beyond its count, without and with TLS.
+const CONNECTION_BYTES: usize = 3 * KIB;
+const TLS_CONNECTION_BYTES: usize = 12 * KIB;
+/// What rustls takes in addition, without reporting it, while a record is received or sent only in part.
+const RECEIVED_RECORD_BYTES: usize = 32 * KIB;
+const SENT_RECORD_BYTES: usize = 16 * KIB;
+/// What the server may keep for all connections together, such as statistics.
+const SERVER_BYTES: usize = 256 * KIB;
+/// The member's queues keep their capacity. `max_held_requests` bounds the number of the requests in them.
+const QUEUE_BYTES_PER_REQUEST: usize = 512;
+/// So do its buffers for the replies of a turn, up to this size.
+const REPLY_BUFFER_BYTES: usize = 3 << 20;
+/// The keyspace keeps a client's watches until the log has removed them. It limits their number.
+const WATCHED_BYTES_PER_BYTE: usize = 6;
+
+struct Run {
+    server: Measured,
+    pool: Pool,
+    connection_bytes: usize,
+    /// The largest working memory of a request that has been sent.
+    working_bytes: usize,
+    /// The most requests, replies and watches that the member has had at once.
+    most_requests: usize,
+    most_reply_bytes: usize,
+    most_watch_bytes: usize,
+}
+
+impl Run {
+    /// Takes turns for `time`, and checks each phase.
+    fn play_for(&mut self, time: Duration) -> Result<(), String> {
+        let end = system::with_network(|network| network.now) + time;
+        while system::with_network(|network| network.now) < end {
+            self.pool.exchange();
+            for figures in self.server.take_turn() {
+                self.check(figures)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, figures: Figures) -> Result<(), String> {
+        let Figures { before, after, peak_bytes, sent_bytes, .. } = figures;
+        self.most_requests = self.most_requests.max(after.requests);
+        self.most_reply_bytes = self.most_reply_bytes.max(after.reply_bytes);
+        self.most_watch_bytes = self.most_watch_bytes.max(after.watch_bytes);
+        let constant = before.connections.max(after.connections) * self.connection_bytes
+            + self.pool.sending_with_tls() * RECEIVED_RECORD_BYTES
+            + before.stalled_with_tls.max(after.stalled_with_tls) * SENT_RECORD_BYTES
+            + SERVER_BYTES
+            + self.most_watch_bytes * WATCHED_BYTES_PER_BYTE
+            + self.most_requests * QUEUE_BYTES_PER_REQUEST
+            + REPLY_BUFFER_BYTES.min(2 * self.most_reply_bytes);
+        let known = before.known_bytes().max(after.known_bytes());
+        let passing = self.working_bytes + before.largest_bytes.max(after.largest_bytes) + 2 * sent_bytes;
+        for (what, bytes, allowed) in [
+            ("after a phase", after.live_bytes, after.known_bytes() + constant),
+            ("at the peak of a phase", peak_bytes, known + constant + passing),
+        ] {
+            if bytes > allowed {
+                return Err(format!("{what}, the server has {bytes} bytes, but may have {allowed}: {figures:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn play(&mut self, load: Load, rng: &mut Xoshiro256PlusPlus) -> Result<(), String> {
+        let reads = rng.random_bool(0.6);
+        let (for_pool, for_writer) = load.requests(rng);
+        self.working_bytes = self.working_bytes.max(for_pool.working_bytes).max(for_writer.working_bytes);
+        self.pool.send_from_some(&for_pool.bytes, reads, rng);
+        self.play_for(SECOND / 10)?;
+        self.pool.send_from_writer(&for_writer.bytes);
+        self.play_for(SECOND / 10)?;
+        self.play_for(pick(&[Duration::ZERO, SECOND / 2, 7 * SECOND], rng))
+    }
+
+    fn check_idle(&mut self) -> Result<(), String> {
+        self.pool.reset_all();
+        self.play_for(20 * SECOND)?;
+        let idle = self.server.state();
+        self.pool.close_all();
+        self.play_for(SECOND)?;
+        let freed = idle.live_bytes.saturating_sub(self.server.state().live_bytes);
+        match idle.client_bytes == 0 && freed <= idle.connections * self.connection_bytes {
+            true => Ok(()),
+            false => Err(format!("closing the idle connections has freed {freed} bytes: {idle:?}")),
+        }
+    }
+}
+
+/// Plays `loads` one after the other, with a random pool and random limits.
+fn play(seed: u64, has_tls: bool, loads: &[Load]) -> Result<(), String> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let mut system = System::new(rng.random(), Duration::from_micros(10));
+    system.network.buffer_bytes = pick(&[10 * KIB, 70 * KIB, 140 * KIB], &mut rng);
+    (system.network.traces_bytes, system.hides_allocations) = (false, true);
+    system::with(|present| *present = system);
+    let certificate = has_tls.then(Certificate::new);
+    let budget_bytes = pick(&[1, 8, 100], &mut rng) << 20;
+    let mut run = Run {
+        server: Measured::start(certificate.as_ref().map(Certificate::for_server), budget_bytes),
+        pool: Pool::connect(rng.random_range(30..50), certificate.as_ref(), &mut rng),
+        connection_bytes: if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
+        working_bytes: 0,
+        most_requests: 0,
+        most_reply_bytes: 0,
+        most_watch_bytes: 0,
+    };
+    let context = |what| format!("seed {seed}, TLS {has_tls}, budget {budget_bytes}, {loads:?}: {what}");
+    for load in [Load::Keys].iter().chain(loads) {
+        run.play(*load, &mut rng).map_err(|what| context(format!("in {load:?}, {what}")))?;
+    }
+    run.check_idle().map_err(context)
+}
+
+/// Each run has a thread of its own, because the simulated system and Lua's state belong to the thread.
+fn assert_counted(runs: impl Iterator<Item = (u64, bool, Vec<Load>)>) {
+    let in_thread = |(seed, has_tls, loads): (_, _, Vec<_>)| thread::spawn(move || play(seed, has_tls, &loads)).join();
+    let broken = Vec::from_iter(runs.filter_map(|run| in_thread(run).expect("no panic").err()));
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+fn random_runs(seeds: Range<u64>) -> impl Iterator<Item = (u64, bool, Vec<Load>)> {
+    seeds.map(|seed| {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
+        (seed, rng.random(), (0..rng.random_range(1..5)).map(|_| pick(&Load::ALL, &mut rng)).collect())
+    })
+}
+
+#[test]
+fn the_counts_equal_the_allocators_under_each_load() {
+    let runs = Load::ALL.into_iter().flat_map(|load| [(false, load), (true, load)]);
+    assert_counted((0..).zip(runs).map(|(seed, (has_tls, load))| (seed, has_tls, vec![load])));
+}
+
+#[test]
+fn the_counts_equal_the_allocators_under_mixed_loads() {
+    assert_counted(random_runs(0..10));
+}
+
+#[test]
+#[ignore = "slow: .ci/long simulation"]
+fn the_counts_equal_the_allocators_in_thousands_of_seeds() {
+    assert_counted(random_runs(seeds_from_env().unwrap_or(0..1_000)));
+}
