@@ -42,8 +42,8 @@ def advised_max_memory(limit: int) -> int:
 class Confined(Cluster):
     """A thread supervises the members. `check_alive` raises what it has found."""
 
-    def __init__(self, program: Path, directory: Path, groups: Sequence[Group], options: list[str]) -> None:
-        super().__init__(program, Network(len(groups)), directory, tls=False, patience=PATIENCE_SECONDS)
+    def __init__(self, program: Path, directory: Path, groups: Sequence[Group], options: list[str], tls: bool) -> None:
+        super().__init__(program, Network(len(groups)), directory, tls=tls, patience=PATIENCE_SECONDS)
         self.groups, self.common_options, self.has_standalone_ports = groups, options, True
         # The most memory of each member that the kernel could not reclaim, without its sockets.
         self.peaks: Counter[Server] = Counter()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import selectors
 import socket
+import ssl
 import struct
 import time
 from collections import Counter, deque
@@ -82,12 +83,15 @@ class Crowd:
     ) -> Client:
         """Clients can share `parts`. Unless they are complete requests, nothing is sent after them."""
         link = socket.socket()
-        link.setblocking(False)
+        link.setblocking(self.cluster.tls is not None)
         if not reads:
             link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * KIB)
         # All sockets of the machine share one budget in the kernel.
         link.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 128 * KIB)
         link.connect_ex((server.host.ip, STANDALONE_PORT if standalone else PORT))
+        if self.cluster.tls:
+            link = self.cluster.tls.wrap_socket(link, server_hostname=server.host.ip)
+            link.setblocking(False)
         client = Client(link, deque([memoryview(encode(["AUTH", PASSWORD]))]), reads)
         self.clients.add(client)
         client.unsent.extend(map(memoryview, parts))
@@ -116,7 +120,7 @@ class Crowd:
 
     def serve(self, client: Client, events: int) -> None:
         try:
-            with suppress(BlockingIOError):
+            with suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
                 if events & selectors.EVENT_READ:
                     data = client.socket.recv(MIB // 4)
                     client.is_closed = not data

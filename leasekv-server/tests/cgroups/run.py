@@ -23,6 +23,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "faults"))
 
+import client_buffers  # noqa: F401 (it adds scenarios)
 from groups import MIB, Group
 from history import Violation
 from network import CannotRun, check_machine, run

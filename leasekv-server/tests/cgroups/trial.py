@@ -40,10 +40,12 @@ class Trial:
         if self.is_verbose:
             print(self.notes[-1], flush=True)
 
-    def start(self, limits: Sequence[int | None] = (LIMIT,) * 3, *, is_advised: bool = False) -> tuple[Confined, Crowd]:
+    def start(
+        self, limits: Sequence[int | None] = (LIMIT,) * 3, *, is_advised: bool = False, has_tls: bool = False
+    ) -> tuple[Confined, Crowd]:
         groups = [self.group.child(f"member-{number}", limit) for number, limit in enumerate(limits, 1)]
         options = ["--max-memory", str(advised_max_memory(limits[0] or LIMIT))] if is_advised else []
-        self.cluster = Confined(self.program, self.directory / "members", groups, options)
+        self.cluster = Confined(self.program, self.directory / "members", groups, options, has_tls)
         self.cleanup.callback(self.cluster.close)
         self.cluster.found(len(groups))
         self.crowd, self.writer = Crowd(self.cluster), SteadyWriter(self.cluster)
