@@ -3,6 +3,10 @@
 //!
 //! Waiting cannot bound everything: replies to logged writes must be built, and a follower cannot refuse an entry. So at the
 //! [last threshold](Threshold::Last), the clients that hold the most are closed.
+//!
+//! Nor does waiting stop an upload at once: the kernel accepts megabytes from a connection that has been fast, and cgroup v2
+//! charges them to this process. So there, a client also holds the unread bytes in its socket. Shrinking the receive buffers
+//! instead would drop bytes within the advertised windows. Each upload would then wait for a retransmission, one after the other.
 
 use std::time::Duration;
 
@@ -37,9 +41,10 @@ impl Budgeting {
     pub(super) fn update(&mut self, now: Time, shared: &mut Shared) {
         if let Some(gauge) = shared.node.gauge.take() {
             self.release_if_short(now, &*gauge, shared);
-            let missing = || Threshold::Last.floor(&*gauge) - gauge.room(0, false);
-            if missing() > 0 && self.released.0 == now && clients::free_memory(missing().max(0).cast_unsigned(), shared)
-            {
+            // The sockets go on filling until the next measurement, so a quarter is added to what they hold.
+            let (room, in_sockets) = (gauge.room(0, false), gauge.socket_buffer_bytes());
+            let missing = (in_sockets / 4).saturating_add_signed(Threshold::Last.floor(&*gauge) - room);
+            if missing > 0 && self.released.0 == now && clients::free_memory(missing, in_sockets > 0, shared) {
                 gauge.release();
             }
             let room = gauge.room(LONG_ALLOCATION_BYTES, false) - Threshold::Adding.floor(&*gauge);

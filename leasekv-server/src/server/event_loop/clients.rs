@@ -127,10 +127,12 @@ pub(super) fn disconnect_stalled(polled_at: Time, shared: &mut Shared) {
 
 /// Disconnects the clients that hold the most, until `wanted` bytes are free, or all together hold little. The one request
 /// that may exceed the budget does not count. Returns whether any client was disconnected.
-pub(super) fn free_memory(wanted: usize, shared: &mut Shared) -> bool {
+pub(super) fn free_memory(wanted: usize, are_sockets_charged: bool, shared: &mut Shared) -> bool {
     let held = |it: &Connection| {
         let finishing = if it.intake.is_finishing { it.begun_bytes() } else { 0 };
-        (it.measured_usage.bytes() - it.measured_usage.expected).saturating_sub(finishing)
+        let counts_socket = are_sockets_charged && it.client().is_some() && !it.intake.is_finishing;
+        let unread = if counts_socket { it.stream.unread_bytes() } else { 0 };
+        (it.measured_usage.bytes() - it.measured_usage.expected).saturating_sub(finishing) + unread
     };
     let spare = shared.connections.iter().map(held).sum::<usize>().saturating_sub(ALWAYS_ALLOWED_BYTES);
     disconnect_largest(wanted.min(spare), shared, held);

@@ -42,18 +42,7 @@ pub(crate) fn total_bytes() -> Option<u64> {
     read_size("/proc/meminfo", "MemTotal:")
 }
 
-/// Whether this process alone would leave the kernel no room within `limit` if it took `wanted` more bytes.
-///
-/// Only anonymous memory counts, because the kernel can reclaim the pages of files. With free swap space it can reclaim the
-/// rest as well. The margin is for page tables, sockets and the pages of the program that are in use.
-pub(super) fn is_about_to_kill(limit: usize, wanted: usize) -> bool {
-    let margin = (6 << 20) + limit / 256;
-    let is_at_limit = |anonymous: u64| anonymous + (wanted + margin) as u64 >= limit as u64;
-    read_size("/proc/self/status", "RssAnon:").is_some_and(is_at_limit)
-        && read_size("/proc/meminfo", "SwapFree:") == Some(0)
-}
-
-fn read_size(path: &str, name: &str) -> Option<u64> {
+pub(super) fn read_size(path: &str, name: &str) -> Option<u64> {
     size_in(&read_status(path)?, name)
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use log::warn;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use super::kernel::read_status;
+use super::kernel::{read_size, read_status};
 
 pub(crate) use super::kernel::resident_bytes;
 pub(crate) use super::kernel::total_bytes;
@@ -74,29 +74,56 @@ impl MemoryLimits {
     }
 }
 
-/// The limits of this process's cgroups and their ancestors, each with the file that holds it.
+/// The limits of this process's cgroups and their ancestors, each with its cgroup's directory. Above `memory.high`, the kernel
+/// does not kill the process, but throttles it until it no longer replies.
 pub(super) fn cgroup_limits() -> Vec<(PathBuf, u64)> {
-    let groups = read_status("/proc/self/cgroup").unwrap_or_default();
-    limit_files(&groups)
-        .filter_map(|file| Some((PathBuf::from(&file), read_status(file)?.trim().parse().ok()?)))
-        .collect()
+    ["memory.max", "memory.high", "memory.limit_in_bytes"].into_iter().flat_map(cgroup_values).collect()
 }
 
-/// The paths of the files that hold the memory limits of a process's cgroups and their ancestors, for cgroup v2 and v1.
-/// `groups` is the content of `/proc/self/cgroup`. Not all of these files need to exist: a container may see only the
-/// file at the root of the hierarchy.
-fn limit_files(groups: &str) -> impl Iterator<Item = String> {
-    let files = |controller: &'static str, name: &'static str| {
+/// The numbers in the files of this `name` in this process's cgroups and their ancestors, the innermost first.
+pub(super) fn cgroup_values(name: &str) -> Vec<(PathBuf, u64)> {
+    let groups = read_status("/proc/self/cgroup").unwrap_or_default();
+    let value = |directory: &Path| read_status(directory.join(name))?.trim().parse().ok();
+    cgroup_directories(&groups).filter_map(|directory| value(&directory).map(|value| (directory, value))).collect()
+}
+
+/// The directories of a process's memory cgroups and their ancestors, for cgroup v2 and v1. `groups` is the content of
+/// `/proc/self/cgroup`. Not all of them need to exist: a container may see only the root of the hierarchy.
+fn cgroup_directories(groups: &str) -> impl Iterator<Item = PathBuf> {
+    ["", "memory"].into_iter().flat_map(|controller| {
         let group = groups.lines().find_map(|line| {
             let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
             controllers.split(',').any(|it| it == controller).then_some(group)
         });
-        Path::new(group.unwrap_or("/")).ancestors().map(move |group| {
-            let group = group.strip_prefix("/").unwrap_or(group);
-            Path::new("/sys/fs/cgroup").join(controller).join(group).join(name).display().to_string()
-        })
-    };
-    files("", "memory.max").chain(files("memory", "memory.limit_in_bytes"))
+        let root = Path::new("/sys/fs/cgroup").join(controller);
+        Path::new(group.unwrap_or("").trim_start_matches('/')).ancestors().map(move |group| root.join(group))
+    })
+}
+
+/// Whether this process alone would leave the kernel no room within `limit` if it took `wanted` more bytes.
+///
+/// Only anonymous memory counts, because the kernel can reclaim the pages of files. The margin is for page tables, sockets and
+/// the pages of the program that are in use.
+pub(super) fn is_about_to_kill(limit: u64, wanted: u64) -> bool {
+    let size = |path, name| read_size(path, name).unwrap_or(0);
+    let needed = size("/proc/self/status", "RssAnon:") + wanted + (6 << 20) + limit / 256;
+    needed >= limit && {
+        let swapped = size("/proc/self/status", "VmSwap:");
+        needed + swapped >= limit + allowed_swap(limit).min(swapped + size("/proc/meminfo", "SwapFree:"))
+    }
+}
+
+/// The swap space that the cgroups let this process use beyond `limit`. With a swappiness of 0, the kernel swaps only when the
+/// whole machine is short of memory.
+fn allowed_swap(limit: u64) -> u64 {
+    let values = |name| cgroup_values(name).into_iter().map(|(_, value)| value);
+    let swappiness = || read_status("/proc/sys/vm/swappiness")?.trim().parse().ok();
+    if values("memory.swappiness").next().or_else(swappiness) == Some(0) && Some(limit) < total_bytes() {
+        return 0;
+    }
+    // The limit of cgroup v1 is for the sum of memory and swap.
+    let of_v1 = values("memory.memsw.limit_in_bytes").map(|bytes| bytes.saturating_sub(limit));
+    values("memory.swap.max").chain(of_v1).min().unwrap_or(u64::MAX)
 }
 
 /// The limit that lets a member hold keys of `max_memory` bytes, a copy of them and their log, so that no write has to wait.
@@ -167,13 +194,14 @@ mod tests {
 
     #[test]
     fn the_limits_of_a_control_group_and_its_ancestors_count_in_both_versions() {
-        let files = |groups| Vec::from_iter(limit_files(groups).map(|it| it.replace("/sys/fs/cgroup/", "")));
-        assert_eq!(files(""), ["memory.max", "memory/memory.limit_in_bytes"]);
-        assert_eq!(files("0::/a/b:c\n"), ["a/b:c/memory.max", "a/memory.max", "memory.max", files("")[1].as_str()]);
-        assert_eq!(
-            files("5:cpu,cpuacct:/other\n4:memory:/a\n0::/\n"),
-            ["memory.max", "memory/a/memory.limit_in_bytes", "memory/memory.limit_in_bytes"]
-        );
+        for (groups, expected) in [
+            ("", &["", "memory"][..]),
+            ("0::/a/b:c\n", &["a/b:c", "a", "", "memory"]),
+            ("5:cpu,cpuacct:/other\n4:memory:/a\n0::/\n", &["", "memory/a", "memory"]),
+        ] {
+            let expected = Vec::from_iter(expected.iter().map(|it| Path::new("/sys/fs/cgroup").join(it)));
+            assert_eq!(Vec::from_iter(cgroup_directories(groups)), expected);
+        }
     }
 
     #[test]

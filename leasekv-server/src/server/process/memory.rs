@@ -1,9 +1,9 @@
 //! Measures how much memory the process has left, so that a request can get `OOM` before the system kills the process.
 //!
-//! There are two kinds of limits. A cgroup and the machine limit the *resident* memory. `ulimit -d` and `ulimit -v`
-//! limit the *mapped* memory, which includes pages that the allocator keeps for short values after they were freed. A
-//! short value can reuse those pages, and a long one needs a new mapping. So only long allocations are compared with the
-//! mapped size.
+//! There are two kinds of limits. A cgroup and the machine limit the *resident* memory, together with
+//! [that of the sockets](SocketMemory). `ulimit -d` and `ulimit -v` limit the *mapped* memory, which includes pages that the
+//! allocator keeps for short values after they were freed. A short value can reuse those pages, and a long one needs a new
+//! mapping. So only long allocations are compared with the mapped size.
 //!
 //! Without `--max-memory`, the room is also limited by [what other programs leave](super::sharing). With it, the operator has
 //! divided the memory already.
@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::kernel::{self, read_status, size_in};
-use super::machine::{MemoryLimits, advised_limit};
-use super::sharing::SharedLimit;
+use super::kernel::{read_status, size_in};
+use super::machine::{MemoryLimits, advised_limit, is_about_to_kill};
+use super::sharing::{SharedLimit, SocketMemory};
 use crate::redis::request_limits::{KeyCapacity, LONG_ALLOCATION_BYTES, ProcessMemory, Threshold, threshold_step};
 
 /// An upper bound on how fast a process can take memory.
@@ -43,6 +43,9 @@ fn reserve(limit: usize) -> usize {
 #[derive(Clone, Copy, Debug, Default)]
 struct Sizes {
     resident: usize,
+    /// What the kernel charges for the sockets' buffers, and for the sockets themselves.
+    socket_buffers: usize,
+    sockets: usize,
     /// What `ulimit -d` counts.
     data: usize,
     /// What `ulimit -v` counts.
@@ -50,10 +53,22 @@ struct Sizes {
 }
 
 impl Sizes {
-    fn read() -> Option<Sizes> {
+    fn read(sockets: Option<&SocketMemory>) -> Option<Sizes> {
+        let [socket_buffers, sockets] = sockets.and_then(SocketMemory::bytes).unwrap_or_default();
         let status = read_status("/proc/self/status")?;
         let size = |name| usize::try_from(size_in(&status, name)?).ok();
-        Some(Sizes { resident: size("VmRSS:")?, data: size("VmData:")?, address_space: size("VmSize:")? })
+        Some(Sizes {
+            resident: size("VmRSS:")?,
+            socket_buffers,
+            sockets,
+            data: size("VmData:")?,
+            address_space: size("VmSize:")?,
+        })
+    }
+
+    /// What a cgroup and the machine count.
+    fn charged(self) -> usize {
+        self.resident + self.socket_buffers + self.sockets
     }
 
     /// The bytes that are left for an allocation of `wanted` bytes. `at_start` are the sizes without keys.
@@ -63,7 +78,7 @@ impl Sizes {
             false => now.min(self.resident + at_start_bytes.saturating_sub(at_start.resident)),
         };
         let uses = [
-            (limits.resident, self.resident),
+            (limits.resident, self.charged()),
             (limits.data, mapped(self.data, at_start.data)),
             (limits.address_space, mapped(self.address_space, at_start.address_space)),
         ];
@@ -76,7 +91,7 @@ impl Sizes {
 #[derive(Clone, Copy, Debug)]
 struct Others {
     bytes: usize,
-    /// The resident size at which this process has no room left.
+    /// The [charged](Sizes::charged) size at which this process has no room left.
     ceiling: isize,
     at: Instant,
 }
@@ -106,6 +121,7 @@ struct State {
     /// Empty if other programs do not count.
     shared_limits: Vec<SharedLimit>,
     others: Option<Others>,
+    sockets: Option<SocketMemory>,
     sizes: Sizes,
     /// The room for a short allocation, and for a long one.
     rooms: [isize; 2],
@@ -119,7 +135,7 @@ struct State {
 impl State {
     /// The room that the other programs leave.
     fn shared_room(&self) -> isize {
-        self.others.map_or(isize::MAX / 2, |others| others.ceiling - self.sizes.resident.cast_signed())
+        self.others.map_or(isize::MAX / 2, |others| others.ceiling - self.sizes.charged().cast_signed())
     }
 }
 
@@ -134,13 +150,14 @@ pub(crate) struct Gauge {
 
 impl Gauge {
     /// Create it before the keys are loaded. Returns `None` if the system does not tell the process's size. Until
-    /// [`set_limits`](Self::set_limits) is called, it has no margin, and ignores other programs.
+    /// [`set_limits`](Self::set_limits) is called, it has no margin, and ignores sockets and other programs.
     pub(crate) fn new(limits: MemoryLimits) -> Option<Gauge> {
-        let sizes = Sizes::read()?;
+        let sizes = Sizes::read(None)?;
         let state = State {
             limits,
             shared_limits: Vec::new(),
             others: None,
+            sockets: None,
             sizes,
             rooms: [0, LONG_ALLOCATION_BYTES].map(|wanted| sizes.room(wanted, limits, sizes)),
             at: Instant::now(),
@@ -155,12 +172,17 @@ impl Gauge {
         self.state().limits
     }
 
+    /// What the kernel charged for the sockets' buffers at the last measurement.
+    pub(crate) fn socket_buffer_bytes(&self) -> usize {
+        self.state().sizes.socket_buffers
+    }
+
     /// `max_memory` is the value of `--max-memory`, if it is given.
     pub(crate) fn set_limits(&self, limits: MemoryLimits, max_memory: Option<usize>) {
         self.limit.store(limits.least().unwrap_or(usize::MAX), Relaxed);
         self.margin.store(margin(limits, max_memory), Relaxed);
         let state = &mut *self.state();
-        (state.limits, state.others) = (limits, None);
+        (state.limits, state.others, state.sockets) = (limits, None, SocketMemory::find());
         state.shared_limits = if max_memory.is_none() { SharedLimit::all() } else { Vec::new() };
         self.repeat(state, false);
     }
@@ -188,9 +210,9 @@ impl Gauge {
             mimalloc::collect(true);
         }
         // Reading fails if the process has no file descriptor left.
-        state.sizes = Sizes::read().unwrap_or(state.sizes);
-        if state.others.is_none_or(|others| others.may_have_filled(state.sizes.resident)) {
-            state.others = Others::read(&state.shared_limits, state.sizes.resident).or(state.others);
+        state.sizes = Sizes::read(state.sockets.as_ref()).unwrap_or(state.sizes);
+        if state.others.is_none_or(|others| others.may_have_filled(state.sizes.charged())) {
+            state.others = Others::read(&state.shared_limits, state.sizes.charged()).or(state.others);
         }
         let room = |wanted| state.sizes.room(wanted, state.limits, self.at_start).min(state.shared_room());
         state.rooms = [0, LONG_ALLOCATION_BYTES].map(room);
@@ -254,7 +276,7 @@ impl ProcessMemory for Gauge {
     }
 
     fn is_exhausted(&self, wanted: usize) -> bool {
-        let is_at_limit = || self.limits().resident.is_some_and(|limit| kernel::is_about_to_kill(limit, wanted));
+        let is_at_limit = || self.limits().resident.is_some_and(|limit| is_about_to_kill(limit as u64, wanted as u64));
         self.room(wanted, false) < wanted.cast_signed() && is_at_limit() && {
             self.release();
             is_at_limit()
@@ -271,11 +293,12 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
-    const AT_START: Sizes = Sizes { resident: 10 * MIB, data: 20 * MIB, address_space: 50 * MIB };
+    const AT_START: Sizes =
+        Sizes { resident: 10 * MIB, socket_buffers: 0, sockets: 0, data: 20 * MIB, address_space: 50 * MIB };
 
     #[test]
     fn the_room_is_the_least_that_any_limit_leaves_after_its_reserve() {
-        let sizes = Sizes { resident: 100 * MIB, data: 300 * MIB, address_space: 400 * MIB };
+        let sizes = Sizes { resident: 100 * MIB, data: 300 * MIB, address_space: 400 * MIB, ..AT_START };
         let (none, limit) = (MemoryLimits { resident: None, data: None, address_space: None }, Some(512 * MIB));
         for (limits, for_long_mib, for_short_mib) in [
             (MemoryLimits { resident: limit, ..none }, 364, 364),
@@ -286,6 +309,14 @@ mod tests {
             let rooms = [64 << 10, (64 << 10) - 1].map(|wanted| sizes.room(wanted, limits, AT_START) >> 20);
             assert_eq!(rooms, [for_long_mib, for_short_mib], "{limits:?}");
         }
+    }
+
+    #[test]
+    fn sockets_take_the_room_of_a_cgroup_but_not_of_a_ulimit() {
+        let (sizes, limit) = (Sizes { socket_buffers: 170 * MIB, sockets: 30 * MIB, ..AT_START }, Some(512 * MIB));
+        let room_mib =
+            |resident, data| sizes.room(0, MemoryLimits { resident, data, address_space: None }, AT_START) >> 20;
+        assert_eq!([room_mib(limit, None), room_mib(None, limit)], [254, 444]);
     }
 
     #[test]

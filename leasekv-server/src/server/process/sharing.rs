@@ -2,12 +2,15 @@
 //! of its cgroups.
 //!
 //! Only memory that the kernel cannot reclaim counts. A cgroup's usage is mostly page cache, so its `memory.stat` is read
-//! instead. The figures of cgroup v2 include the kernel's buffers for this process, which its resident size lacks.
+//! instead.
+//!
+//! Cgroup v2 also charges a process for its sockets and their buffers, which its resident size lacks. [`SocketMemory`] measures
+//! them, so that they count as the process's own.
 
 use std::path::PathBuf;
 
 use super::kernel::{read_status, size_in, total_bytes};
-use super::machine::cgroup_limits;
+use super::machine::{cgroup_limits, cgroup_values};
 
 /// A limit that several programs may share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +24,7 @@ impl SharedLimit {
     pub(super) fn all() -> Vec<SharedLimit> {
         let Some(total) = total_bytes() else { return Vec::new() };
         let groups = cgroup_limits().into_iter().filter(|(_, bytes)| *bytes < total);
-        let all = groups.map(|(file, bytes)| (Some(file.with_file_name("memory.stat")), bytes)).chain([(None, total)]);
+        let all = groups.map(|(group, bytes)| (Some(group.join("memory.stat")), bytes)).chain([(None, total)]);
         all.filter_map(|(statistics, bytes)| Some(SharedLimit { bytes: bytes.try_into().ok()?, statistics })).collect()
     }
 
@@ -35,6 +38,23 @@ impl SharedLimit {
             }
         };
         used.try_into().ok()
+    }
+}
+
+/// The `memory.stat` of the cgroup v2 that is charged for this process's sockets. It does not tell the programs in a cgroup
+/// apart, so the sockets of the others count too.
+#[derive(Debug)]
+pub(super) struct SocketMemory(PathBuf);
+
+impl SocketMemory {
+    pub(super) fn find() -> Option<SocketMemory> {
+        Some(SocketMemory(cgroup_values("memory.current").first()?.0.join("memory.stat")))
+    }
+
+    /// The bytes of the buffers, and those of the kernel's objects, of which each socket takes about 3 KiB.
+    pub(super) fn bytes(&self) -> Option<[usize; 2]> {
+        let statistics = read_status(&self.0)?;
+        Some(["sock", "slab_unreclaimable"].map(|name| figure(&statistics, name) as usize))
     }
 }
 

@@ -40,6 +40,15 @@ impl Stream {
         }
     }
 
+    /// The bytes that wait in the socket's receive buffer.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        super::system::unread_bytes(match self {
+            Stream::Plain(socket) => socket,
+            Stream::Accepted(stream) => &stream.sock,
+            Stream::Opened(stream) => &stream.sock,
+        })
+    }
+
     /// Makes dropping this stream reset the connection and discard its unsent bytes. Use this for a dead connection:
     /// after a normal close, the kernel would keep retransmitting those bytes for minutes.
     pub(crate) fn abort(&mut self) {

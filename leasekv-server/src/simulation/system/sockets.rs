@@ -113,6 +113,11 @@ pub(crate) fn deliver_all() {
 
 pub(crate) fn limit_unsent_bytes(_: &TcpStream, _: u32) {}
 
+/// As on a system that does not tell.
+pub(crate) fn unread_bytes(_: &TcpStream) -> usize {
+    0
+}
+
 pub(crate) fn keep_alive(_: &TcpStream) -> io::Result<()> {
     Ok(())
 }

@@ -119,6 +119,11 @@ pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
     bytes.and_then(|bytes| bytes.ok()?.try_into().ok()).unwrap_or(0)
 }
 
+/// The number of bytes that have arrived at a socket, and were not read yet.
+pub(crate) fn unread_bytes(socket: &TcpStream) -> usize {
+    rustix::io::ioctl_fionread(socket).map_or(0, |bytes| bytes as usize)
+}
+
 /// The time since data last arrived at a TCP socket. Returns zero if this is unknown, as on systems other than Linux.
 pub(crate) fn time_since_input(socket: &TcpStream) -> Duration {
     times_since_data_and_packet(socket)[0]
