@@ -40,4 +40,8 @@ jobs:
           rustup component add rustfmt clippy
       - name: Let root use Git in the runner's checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Move the container's processes out of its root cgroup, so that tests can make memory cgroups there
+        run: |
+          mkdir /sys/fs/cgroup/job
+          for pid in $(cat /sys/fs/cgroup/cgroup.procs); do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || true; done
       - run: .ci/run

@@ -100,6 +100,12 @@ class Crowd:
         self.register(client)
         return client
 
+    def send(self, client: Client, requests: bytes) -> None:
+        """Gives a client that is done more to do."""
+        client.unsent.extend([memoryview(requests), memoryview(encode(["PING", END.decode()]))])
+        client.is_done, client.tail = False, b""
+        self.register(client)
+
     def register(self, client: Client) -> None:
         events = (selectors.EVENT_READ if client.reads else 0) | (selectors.EVENT_WRITE if client.unsent else 0)
         events = 0 if client.is_closed or client not in self.clients else events

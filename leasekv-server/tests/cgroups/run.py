@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 """Runs three real members in memory cgroups, under loads that must not kill them.
 
-It needs what the fault test needs, and the right to make cgroups below its own. Otherwise it skips. The members' data
-is in TMPDIR, which must be on a disk. Each run needs up to 3 GiB of memory, and prints each member's peak of the memory
-that the kernel cannot reclaim. Exit status: 0 passed or skipped, 1 failed.
+It needs what the fault test needs, and the right to make cgroups: below its own in v1, and beside it in v2. guest.py
+provides v2 on any machine. The members' data is in TMPDIR, which must be on a disk. Each run needs up to 3 GiB of
+memory, and prints each member's peak of the memory that the kernel cannot reclaim.
+
+Exit status: 0 passed, 1 failed, 2 could not run.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "faults"))
 import client_buffers  # noqa: F401 (it adds scenarios)
 from groups import MIB, Group
 from history import Violation
+from kernel_rules import ONLY_FOR_V2
 from network import CannotRun, check_machine, run
 from scenarios import SCENARIOS
 from trial import Trial
@@ -86,10 +89,19 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_intermixed_args()
     for name in set(options.scenarios) - set(SCENARIOS):
         parser.error(f"{name} is no scenario")
-    names = options.scenarios or (SCENARIOS if options.seed is None and options.seeds is None else [SEEDED])
-    seeds = range(options.seed or 0, (options.seed or 0) + (options.seeds or 1))
-    options.cases = [(name, seed) for name in dict.fromkeys(names) for seed in (seeds if name == SEEDED else [0])]
     return options
+
+
+def choose_cases(options: argparse.Namespace, group: Group) -> list[tuple[str, int]]:
+    names = options.scenarios or (SCENARIOS if options.seed is None and options.seeds is None else [SEEDED])
+    if not group.is_v2_with_swap and (unfit := ONLY_FOR_V2.intersection(names)):
+        reason = f"only cgroup v2 with swap can run {' and '.join(sorted(unfit))}: use guest.py"
+        if options.scenarios:
+            raise CannotRun(reason)
+        print(f"Left out, because {reason}")
+        names = [name for name in names if name not in unfit]
+    seeds = range(options.seed or 0, (options.seed or 0) + (options.seeds or 1))
+    return [(name, seed) for name in dict.fromkeys(names) for seed in (seeds if name == SEEDED else [0])]
 
 
 def test(options: argparse.Namespace) -> bool:
@@ -98,9 +110,10 @@ def test(options: argparse.Namespace) -> bool:
         raise CannotRun("files in a tmpfs count as the members' memory: set TMPDIR to a directory on a disk")
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    failures = 0
+    parent, failures = Group.nearest(), 0
+    cases = choose_cases(options, parent)
     with ExitStack() as cleanup:
-        group = Group.own().child(f"leasekv-test-{os.getpid()}")
+        group = parent.child(f"leasekv-test-{os.getpid()}")
         cleanup.callback(group.remove)
         directory = Path(tempfile.mkdtemp(prefix="leasekv-cgroups-"))
         cleanup.callback(lambda: None if failures else shutil.rmtree(directory, ignore_errors=True))
@@ -109,9 +122,9 @@ def test(options: argparse.Namespace) -> bool:
         cleanup.callback(program.unlink)
         as_usual = (signal.SIGTERM, signal.SIG_DFL)
         with multiprocessing.get_context("fork").Pool(options.jobs, signal.signal, as_usual, 1) as pool:
-            for has_passed in pool.imap_unordered(partial(play, program, group, options.verbose), options.cases):
+            for has_passed in pool.imap_unordered(partial(play, program, group, options.verbose), cases):
                 failures += not has_passed
-    print(f"{len(options.cases) - failures} of {len(options.cases)} runs have passed.")
+    print(f"{len(cases) - failures} of {len(cases)} runs have passed.")
     return not failures
 
 
@@ -120,8 +133,8 @@ def main() -> int:
     try:
         return 0 if test(parse_options()) else 1
     except CannotRun as reason:
-        print(f"Skipped: {reason}")
-        return 0
+        print(f"The test cannot run: {reason}", file=sys.stderr)
+        return 2
     except KeyboardInterrupt:
         return 130
 

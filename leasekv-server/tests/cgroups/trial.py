@@ -41,11 +41,19 @@ class Trial:
             print(self.notes[-1], flush=True)
 
     def start(
-        self, limits: Sequence[int | None] = (LIMIT,) * 3, *, is_advised: bool = False, has_tls: bool = False
+        self,
+        limits: Sequence[int | None] = (LIMIT,) * 3,
+        *,
+        is_advised: bool = False,
+        has_tls: bool = False,
+        options: Sequence[str] = (),
     ) -> tuple[Confined, Crowd]:
         groups = [self.group.child(f"member-{number}", limit) for number, limit in enumerate(limits, 1)]
-        options = ["--max-memory", str(advised_max_memory(limits[0] or LIMIT))] if is_advised else []
-        self.cluster = Confined(self.program, self.directory / "members", groups, options, has_tls)
+        # Swap would hide that a member exceeds its limit.
+        for group in groups:
+            group.forbid_swap()
+        advised = ["--max-memory", str(advised_max_memory(limits[0] or LIMIT))] if is_advised else []
+        self.cluster = Confined(self.program, self.directory / "members", groups, [*advised, *options], has_tls)
         self.cleanup.callback(self.cluster.close)
         self.cluster.found(len(groups))
         self.crowd, self.writer = Crowd(self.cluster), SteadyWriter(self.cluster)
