@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, LONG_REQUESTS, STANDALONE, wait_until};
 use crate::operator::run_with_status;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasekv-server");
-const PAGE: &str = include_str!("../../../../docs/server/production.md");
+const PAGE: &str = include_str!("../../../../docs/server/troubleshooting.md");
 const MIB: usize = 1 << 20;
 const LIMIT: &str = "ulimit -v 524288;";
 /// How long writes wait for a backup before it is aborted.
