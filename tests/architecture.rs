@@ -125,13 +125,13 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
-/// Outside the replay, the server may ask only whether the log has a version that is served, and has a command.
+/// Outside the replay, the server may ask only whether the log has a version that is served.
 #[test]
 fn only_the_replay_asks_for_old_log_versions() {
     const REPLAY: [&str; 4] = ["redis", "simulation", "member/log/format.rs", "member/log/log_time.rs"];
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src");
     let versions = non_test_code(&source.join("redis/version.rs"));
-    let features = versions.split("fn has_").skip(1).map(first_word).filter(|name| *name != "all_commands");
+    let features = versions.split("fn has_").skip(1).map(first_word);
     let calls = Vec::from_iter(features.flat_map(|name| [format!("version().has_{name}("), format!("::has_{name}")]));
     let numbers = versions.split(" const ").skip(1).map(first_word);
     let numbers = numbers.filter(|name| !["fn", "OLDEST_SERVED", "LATEST"].contains(name));

@@ -139,10 +139,10 @@ fn a_later_format_is_refused() {
     fill(temp_dir.path());
     let header = temp_dir.path().join("header");
     let text = fs::read(&header).expect("a header");
-    let text = String::from_utf8_lossy(&text).replace("format 2", "format 11");
+    let text = String::from_utf8_lossy(&text).replace("format 2", "format 12");
     fs::write(&header, text).expect("written");
     let said = one_line_message(&open(temp_dir.path()).expect_err("it is refused"));
-    assert!(said.contains("format 11, but format 10"), "{said}");
+    assert!(said.contains("format 12, but format 11"), "{said}");
 }
 
 #[test]

@@ -192,7 +192,7 @@ impl Member {
     }
 
     /// Whether a read at `peer` may still miss the entry `index`, by its last response to
-    /// [`ask_for_copies`](Self::ask_for_copies). Always `false` for a release that does not respond.
+    /// [`ask_for_copies`](Self::ask_for_copies).
     pub(crate) fn has_yet_to_apply(&self, peer: Id, index: Index) -> bool {
         self.forwarding.applied.is_behind(peer, index)
     }

@@ -79,12 +79,12 @@ pub enum Message {
     #[serde(skip)]
     FormerTime { term: Term, ms: u64 },
     /// To any peer, once on each link, and to the leader after its `Survey`: the last entry that the sender has
-    /// applied. Release 0.11.0 never sends it.
+    /// applied.
     #[serde(skip)]
     Applied(Index),
     /// To the leader: the writes in this run that come from closed connections, from each connection's first script or
     /// write in `given_up` on. Each has its number and its connection, and the numbers ascend. `given_up` has the numbers
-    /// of those whose clients have timed out. Release 0.12.0 neither sends nor reads it.
+    /// of those whose clients have timed out.
     #[serde(skip)]
     OfClosed { run: u64, writes: Vec<(u64, u64)>, given_up: Vec<u64> },
 }

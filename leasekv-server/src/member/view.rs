@@ -17,7 +17,7 @@ use super::proposing::has_queued;
 use super::state::Member;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;
-use crate::redis::{Error, Keyspace, LogVersion, Spec, slot};
+use crate::redis::{Error, Keyspace, Spec, slot};
 use leasekv::consensus::{Configuration, Consensus, Index, Members, Term, Time};
 use leasekv::id::Id;
 
@@ -384,15 +384,10 @@ impl Member {
         self.core.has_served_version()
     }
 
-    /// The highest format version in this member's log, and at least the oldest that is served. The switch to it may not be committed yet.
-    pub(crate) fn stored_log_version(&self) -> LogVersion {
-        self.format.stored(&self.core)
-    }
-
     /// The format version that the data directory needs in order to store this member's log and snapshots. The value
     /// never decreases.
     pub fn disk_format(&self) -> u32 {
-        self.stored_log_version().disk_format()
+        self.format.stored(&self.core).disk_format()
     }
 
     /// The address of a member, as "host:port"; `None` if it is unknown.

@@ -13,7 +13,6 @@
 //! | `op` | the commands that need special handling |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
 //! | `class` | whether a request is a read, a plain write, or needs a trial |
-//! | `gate` | finds the requests that need a later version of the log |
 //! | `marks` | the encoding of the places and replies of forwarded requests in the log |
 //! | `rights` | named users, and what they may do |
 //! | `about` | the replies to COMMAND and HELP |
@@ -27,6 +26,7 @@
 //! | [`channels`] | the subscribers of channels |
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
 //! | `number`, `glob` | parses numbers and patterns |
+//! | `shortest` | writes numbers as Redis 7.4 does |
 //! | `rng` | random numbers for reads and scripts |
 //! | `decimal` | adds decimal numbers |
 
@@ -36,7 +36,6 @@ pub(crate) mod class;
 pub mod database;
 mod decimal;
 pub mod errors;
-mod gate;
 pub(crate) mod glob;
 mod inline;
 pub mod keyspace;
@@ -50,6 +49,7 @@ pub mod request_limits;
 pub(crate) mod rights;
 mod rng;
 pub mod script;
+mod shortest;
 mod sketch;
 pub mod slot;
 mod specs;
@@ -75,6 +75,5 @@ pub(crate) use table::find_write;
 pub use table::{Kind, Spec, find, look_up};
 pub(crate) use version::LogVersion;
 
-/// The Redis version that the commands follow. It is reported to clients, and some of them check it. A cluster that has
-/// not switched to log version 6 reports 7.0.15.
+/// The Redis version that the commands follow. It is reported to clients, and some of them check it.
 pub const REDIS_VERSION: &str = LogVersion::LATEST.redis_version().0;

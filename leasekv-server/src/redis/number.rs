@@ -1,5 +1,8 @@
 //! Decimal numbers in requests and values.
 
+use super::shortest;
+use super::version::LogVersion;
+
 /// Parses a signed decimal integer. Like Redis, it accepts no spaces, no plus sign and no leading zeros.
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let (is_negative, digits) = match text {
@@ -34,8 +37,33 @@ pub(super) fn float(text: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
-/// Formats a sorted set's score with up to 17 significant digits, and passes the text to `write`.
-pub(super) fn with_float_text(number: f64, write: impl FnOnce(&[u8])) {
+/// How the score of a sorted set is written. Both texts read back as the same number.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Digits {
+    /// As by Redis 7.0: `19.989999999999998`.
+    Seventeen,
+    /// As by Redis 7.4: `19.99`.
+    Shortest,
+}
+
+impl Digits {
+    pub(super) fn of(version: LogVersion) -> Digits {
+        if version.has_short_scores() { Digits::Shortest } else { Digits::Seventeen }
+    }
+
+    /// Passes the text of `number` to `write`.
+    pub(super) fn with_text(self, number: f64, write: impl FnOnce(&[u8])) {
+        match self {
+            Digits::Seventeen => with_17_digits(number, write),
+            Digits::Shortest if number.is_nan() => write(b"nan"),
+            Digits::Shortest if number == 0.0 && number.is_sign_negative() => write(b"-0"),
+            Digits::Shortest => shortest::with_text(number, write),
+        }
+    }
+}
+
+/// Like C's `%.17g`.
+fn with_17_digits(number: f64, write: impl FnOnce(&[u8])) {
     match number.fract() == 0.0 && number.abs() < 1e17 && number.to_bits() != (-0.0_f64).to_bits() {
         true => write(itoa::Buffer::new().format(number as i64).as_bytes()),
         false if (0.001..1e15).contains(&number.abs()) => with_fraction_text(number, write),
@@ -86,7 +114,7 @@ mod tests {
         let bits = 1e-5_f64.to_bits()..1e18_f64.to_bits();
         let others = (0..50_000).map(|at| f64::from_bits(random.random_range(bits.clone()) & u64::MAX << (at % 52)));
         for number in powers.chain(others).flat_map(|it| [it, -it]) {
-            with_float_text(number, |text| {
+            with_17_digits(number, |text| {
                 assert_eq!(text, crate::redis::script::format::general(number, 17), "{number}")
             });
         }

@@ -375,6 +375,11 @@ impl Spec {
         LogVersion::new(self.version) <= version
     }
 
+    /// The reply to this command in a log entry whose version lacks it. A script may have stored this text.
+    pub(super) fn too_new_error(&self) -> Error {
+        Error::new(format!("ERR '{}' needs an upgrade of all members, and none may run with --hold-version", self.name))
+    }
+
     /// Whether the command is older than trials, so that the scripts in old log entries may call it.
     pub(super) fn predates_trials(&self) -> bool {
         !LogVersion::new(self.version).has_trials()

@@ -8,9 +8,10 @@
 //! | 4 | corrections of scripts |
 //! | 5 | trials, forwarding, checkpoints, the cluster's ID, databases in a cluster, and corrections of commands |
 //! | 6 | Redis 7.4: TTLs of hash fields, functions, consumers that empty polls create, and a few options |
-//! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
+//! | 7 | expired keys go before expired fields, and `WATCH` removes those of its keys |
 //! | 8 | nothing in the log; every leader checks the rights that come with a script |
 //! | 9 | commands of Redis 8.2 to 8.8; `ONCE` keeps its tokens for five minutes, and notices their reuse; short transactions are logged as they are |
+//! | 10 | a retry of `ONCE` must have the same arguments; scores have the text of Redis 7.4 |
 //!
 //! Every log begins at version 1, and the first leader switches it before any request. A cluster switches to a later
 //! version by a log entry, and never goes back. Each entry keeps the meaning that it had
@@ -30,12 +31,13 @@ impl LogVersion {
     pub(crate) const SCRIPT_FIXES: LogVersion = LogVersion(4);
     pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
-    pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
-    /// The oldest version in which requests are served. Entries of earlier versions are only replayed.
-    pub(crate) const OLDEST_SERVED: LogVersion = LogVersion(8);
     pub(crate) const REDIS_8: LogVersion = LogVersion(9);
-    pub(crate) const LATEST: LogVersion = LogVersion(9);
+    const WHOLE_FINGERPRINTS: LogVersion = LogVersion(10);
+    const SHORT_SCORES: LogVersion = LogVersion(10);
+    /// The oldest version in which requests are served. It has all commands. Entries of earlier versions are only replayed.
+    pub(crate) const OLDEST_SERVED: LogVersion = LogVersion(9);
+    pub(crate) const LATEST: LogVersion = LogVersion(10);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
         LogVersion(number)
@@ -68,11 +70,6 @@ impl LogVersion {
     /// also state their version and the Unix time.
     pub(crate) fn has_own_clock(self) -> bool {
         self >= Self::OWN_CLOCK
-    }
-
-    /// Whether the limit of memory counts collections as packed. Before, a member may run a release that does not pack them.
-    pub(crate) fn has_second_count(self) -> bool {
-        self >= Self::SECOND_COUNT
     }
 
     /// Whether there are hashes, sets, sorted sets, streams and channels.
@@ -115,14 +112,19 @@ impl LogVersion {
         self >= Self::KEYS_BEFORE_FIELDS
     }
 
-    /// Whether the version has all commands and options that this program knows.
-    pub(crate) fn has_all_commands(self) -> bool {
-        self >= Self::REDIS_8
-    }
-
     /// Whether `ONCE` remembers each token for five minutes, together with a hash of its command and keys.
     pub(crate) fn has_lasting_tokens(self) -> bool {
         self >= Self::REDIS_8
+    }
+
+    /// Whether that hash covers all arguments, and not only the keys.
+    pub(crate) fn has_whole_fingerprints(self) -> bool {
+        self >= Self::WHOLE_FINGERPRINTS
+    }
+
+    /// Whether a score is written as `19.99`, and not with 17 digits. `ONCE` stores such replies, and so may a script.
+    pub(crate) fn has_short_scores(self) -> bool {
+        self >= Self::SHORT_SCORES
     }
 
     /// Whether `EXPIRETIME` and `PEXPIRETIME` stop at the largest number instead of overflowing.

@@ -86,7 +86,7 @@ pub(crate) enum Case {
     /// A member has got such a copy for the rest of the run.
     LastingCopy,
     ReadAtCutOffLeaderWithLease,
-    /// A newer command was refused, and has worked after the format upgrade.
+    /// A write in `ONCE` was sent before the format upgrade, and retried after it.
     FormatUpgrade,
     /// A member has freed its keys for a snapshot.
     FreedKeys,
@@ -155,9 +155,6 @@ impl LogReader {
             self.version = batch.version().unwrap_or(self.version);
             if !batch.writes().is_empty() && self.version < LogVersion::OLDEST_SERVED.number() {
                 return Err(format!("entry {} has a request in log version {}", self.last, self.version));
-            }
-            if LogVersion::new(self.version).lacks_any_of(batch.writes()) {
-                return Err(format!("entry {} has a request that log version {} lacks", self.last, self.version));
             }
             let record = batch.part().map(|(record, _)| record);
             match record {

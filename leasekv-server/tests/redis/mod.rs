@@ -33,10 +33,12 @@ mod options;
 mod parsing;
 mod ports;
 mod redis_8;
+mod released_entries;
 pub(crate) mod releases;
 mod replies;
 mod requests;
 mod rights;
+mod scores;
 mod scripts;
 mod server;
 mod setting;
@@ -73,6 +75,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("all_ports_answer_as_redis_7_0", ports::compare_with_7_0),
         redis_7_4.trial("all_ports_answer_as_redis_7_4", ports::compare_with_7_4),
         redis_8.trial("all_ports_answer_as_redis_8", ports::compare_with_8),
+        redis_7_4.trial("scores_have_the_same_text_in_each_command_at_each_port", scores::compare),
+        Release::VALKEY_9.need().trial("valkey_delivers_the_released_entries_of_a_backup", released_entries::restore),
         redis_7_4.trial("wide_results_and_cursors_are_the_same", wide::compare),
         against_redis("hyperloglogs_have_the_same_bytes", values::compare_sketches),
         against_redis("corrupt_hyperloglogs_are_refused_alike", values::compare_corrupt_sketches),

@@ -63,7 +63,9 @@ pub(super) fn compare_by(
     random_commands: impl Fn(u64) -> Vec<Words>,
     comparable: impl Fn(&Words, &[u8]) -> String,
 ) {
-    let (redis, cluster) = (Redis::start_release(release), Cluster::with_data(3, &[STANDALONE]));
+    // Scores have the text of Redis 7.0 only up to log version 9.
+    let options: &[&str] = if release == Release::REDIS_7_0 { &[STANDALONE, "--hold-version"] } else { &[STANDALONE] };
+    let (redis, cluster) = (Redis::start_release(release), Cluster::with_data(3, options));
     let addresses = |setting: Setting| [setting.address(&cluster), redis.address()];
     for address in addresses(Setting::of(0)) {
         Connection::open(address, Setting::of(0)).run(&parse_commands(&["config set notify-keyspace-events KEAn"]));

@@ -252,7 +252,12 @@ pub(crate) fn compare(protocol: Protocol) {
         let templates = TEMPLATES[seed as usize % TEMPLATES.len()];
         let commands: Vec<_> = (0..COMMANDS).map(|_| command(templates, &mut rng)).collect();
         // From log version 5 on, consumer groups count their lag as in Redis 8, not as in the Redis of this test.
-        let version = if templates.contains("xgroup") { SCRIPT_FIXES_VERSION } else { LATEST_VERSION };
+        // From version 10 on, scores have the text of Redis 7.4, which `scores` compares.
+        let version = match templates {
+            _ if templates.contains("xgroup") => SCRIPT_FIXES_VERSION,
+            _ if templates.contains("zadd K F") => 9,
+            _ => LATEST_VERSION,
+        };
         let setting = Setting { protocol, ..Setting::of(seed) };
         let sequence = Sequence { setting, version, commands: &commands, reads: &reads, comparable: &comparable_text };
         sequence.compare(&redis, &mut both, &mut rng);

@@ -16,7 +16,7 @@ use crate::id::Id;
 pub const FIRST_FORMAT: u32 = 2;
 /// The newest format version that this program can read and write. The version determines what log entries and
 /// snapshots may contain.
-pub const LATEST_FORMAT: u32 = 10;
+pub const LATEST_FORMAT: u32 = 11;
 /// The first format whose header can contain [`DirectoryOwner::seed`].
 pub const SEEDED_FORMAT: u32 = 4;
 

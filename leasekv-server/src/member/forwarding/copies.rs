@@ -44,7 +44,7 @@ impl Copies {
 /// What the members tell each other about the entries that they have applied.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedReports {
-    /// The last report on each peer's present connection. A peer of release 0.11.0 has none.
+    /// The last report on each peer's present connection.
     pub(super) received: BTreeMap<Id, Index>,
     /// The peers that have had a report on the present link, and have not asked for another. The first report only
     /// shows the peer that this member answers such questions.

@@ -346,10 +346,10 @@ mod tests {
 
     #[test]
     fn what_only_later_programs_read_is_refused() {
-        let later = batch(&[Record::Version(10)], &[]);
+        let later = batch(&[Record::Version(11)], &[]);
         assert_eq!(
             check(&later).expect_err("a later version"),
-            "the data has log version 10, but this program reads versions up to 9: a newer one is needed"
+            "the data has log version 11, but this program reads versions up to 10: a newer one is needed"
         );
         let unknown = batch(&[], &[&[b"#lease", b"12345678"]]);
         assert_eq!(check(&unknown).expect_err("a later record"), "unknown record \"#lease\"");

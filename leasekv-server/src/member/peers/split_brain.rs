@@ -60,8 +60,6 @@ pub(crate) const STOPPED_REPLY: &str =
 /// lists it in `--members` then need not stop, unless only the other has keys. [`Stop::Rejected`] does not count: the peer
 /// that has rejected the member is still running, so the member's cluster may still serve.
 pub(crate) const STOPPED_FIELD: &str = "split_brain_stop";
-/// Release 0.12.0 lacks [`STOPPED_FIELD`]. It writes and matches this text in `not_ready_reason` instead.
-pub(crate) const HAS_STOPPED: &str = "has stopped serving";
 /// The field of `INFO replication` that shows [`Evidence::unchecked`].
 pub(crate) const UNCHECKED_FIELD: &str = "split_brain_warning";
 
@@ -156,7 +154,7 @@ impl fmt::Display for Stop {
             ),
             Stop::Diverged { leader, index } => write!(
                 f,
-                "this member {HAS_STOPPED}: its log has diverged from that of the leader, member {leader}, at the committed \
+                "this member has stopped serving: its log has diverged from that of the leader, member {leader}, at the committed \
                  entry {index}. Probably a member was started with an older copy of its directory. Each side may have acknowledged \
                  writes that the other lacks. Stop all members, and save each side with `leasekv-server --data DIR --dump`. Then \
                  run `leasekv-server member recover` on the member whose data you keep, move the others' directories aside, and \
@@ -164,14 +162,14 @@ impl fmt::Display for Stop {
             ),
             Stop::ListsMember(address) => write!(
                 f,
-                "this server {HAS_STOPPED}: it has the data of a single server, but {address} in --members belonged to a \
+                "this server has stopped serving: it has the data of a single server, but {address} in --members belonged to a \
                  separate cluster. To keep this data: stop the other listed servers, move their directories aside, and restart \
                  all. To join that cluster instead: stop this server, move its directory aside, and start it again. \
                  Whichever server has the data that you keep: if it has stopped serving, restart it after the others"
             ),
             Stop::ForgotPeer(id) => write!(
                 f,
-                "this server {HAS_STOPPED}: it has bootstrapped a new cluster, but member {id} has data, and \
+                "this server has stopped serving: it has bootstrapped a new cluster, but member {id} has data, and \
                  remembers another directory for it. Check that the volume is mounted. If the old directory is lost: stop this server, move this \
                  directory aside, and start it with all voters in --members. If it was the only voter, promote its standby with \
                  `leasekv-server member recover` instead. To keep this server's new data, stop the former members"

@@ -301,7 +301,7 @@ fn disk_space_is_lacking_if_a_member_is_low_on_it_and_no_majority_has_enough() {
 #[test]
 fn the_keys_may_grow_as_far_as_a_majority_of_the_reachable_voters_holds_them() {
     const ANY: u32 = u32::MAX;
-    // Each peer's capacity in MiB (0 if it reports none, as 0.12.0 does), and whether it is reachable.
+    // Each peer's capacity in MiB (0 if it has reported none yet), and whether it is reachable.
     for (others, expected_mib) in [
         ([(100, true), (100, true)], 100),
         ([(100, true), (900, true)], 900),

@@ -267,7 +267,6 @@ impl Proposer {
             || all_writes().any(|writes| {
                 agenda.may_run_pops && may_serve_pops(writes, &clients.blocked, core.keyspace())
                     || core.keyspace().may_take_too_many(writes)
-                    || core.log_time.version().lacks_any_of(writes)
             });
         if needs_trial {
             let is_bulk_removal = |spec: &Spec, args: &[&[u8]]| space.is_bulk_removal(spec, args, core.keyspace());

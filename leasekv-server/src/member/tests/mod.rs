@@ -2,13 +2,13 @@
 
 mod blocking;
 mod divergence;
-mod gate;
 pub(super) mod machines;
 mod memory;
 mod outcomes;
 mod read_index;
 pub(crate) mod shortage;
 mod ttls;
+mod versions;
 
 use super::{Batch, Member};
 use leasekv::consensus::Consensus;

@@ -29,11 +29,11 @@ fn the_switch_comes_before_the_first_request_in_an_entry_of_its_own() {
     let replies = [0, 1, 2].map(|position| machines.submit_to(position, "incr a"));
     assert!(replies.contains(&":1".to_owned()), "{replies:?}");
     machines.run(SECOND);
-    assert_eq!((machines.versions(), machines.formats()), (vec![9; 3], vec![10; 3]));
+    assert_eq!((machines.versions(), machines.formats()), (vec![10; 3], vec![11; 3]));
     for machine in &machines.members {
         let mut batches = machine.member().consensus().log().entries().filter_map(|(_, entry)| entry.command());
         let first = batches.find(|it| it.version().is_some() || !it.writes().is_empty()).expect("an entry");
-        assert!(first.version() == Some(9) && first.cluster_id().is_some() && first.writes().is_empty());
+        assert!(first.version() == Some(10) && first.cluster_id().is_some() && first.writes().is_empty());
     }
 }
 
@@ -43,10 +43,10 @@ fn no_member_is_readable_before_the_switch() {
     for _ in 0..20_000 {
         machines.run(Duration::from_micros(100));
         for member in machines.members.iter().map(Machine::member) {
-            assert!(member.version() == 9 || !member.is_readable(member.consensus().now()));
+            assert!(member.version() == 10 || !member.is_readable(member.consensus().now()));
         }
     }
-    assert_eq!(machines.versions(), [9; 3]);
+    assert_eq!(machines.versions(), [10; 3]);
 }
 
 #[test]

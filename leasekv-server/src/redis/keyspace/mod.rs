@@ -286,18 +286,12 @@ impl Keyspace {
 
     /// The memory that `--max-memory` limits. Scripts and libraries have limits of their own.
     pub(crate) fn used_memory(&self) -> usize {
-        self.key_memory() + self.token_memory()
+        self.key_footprint() + self.token_memory()
     }
 
     /// The part of the [used memory](Self::used_memory) that is for tokens: what they take beyond 16 MiB.
     pub(crate) fn token_memory(&self) -> usize {
         self.replicated.tokens.excess_bytes()
-    }
-
-    /// The part that is for keys and their values. It is the nominal size as long as members may run a release whose
-    /// collections take that much.
-    fn key_memory(&self) -> usize {
-        if self.clock().log_version().has_second_count() { self.key_footprint() } else { self.key_bytes() }
     }
 
     pub fn limits(&self) -> &RequestLimits {

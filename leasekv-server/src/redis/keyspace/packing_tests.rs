@@ -13,7 +13,6 @@ use super::Keyspace;
 use super::storage::item::Item;
 use super::tests::{check, restore, run, snapshot_chunks};
 use crate::budget::SEED;
-use crate::redis::LogVersion;
 use random_commands::{Scale, random_command};
 
 /// Runs random commands, and hashes their replies, the nominal sizes and the snapshots.
@@ -169,14 +168,9 @@ fn long_elements_are_stored_once_and_not_copied() {
 }
 
 #[test]
-fn the_limit_counts_collections_as_packed_only_once_all_members_pack_them() {
-    let mut keyspace = Keyspace::new(1);
-    keyspace.replicated.databases.get_mut(0).clock.upgrade_to(LogVersion::REDIS_7_4.number());
+fn the_limit_counts_collections_as_packed_and_memory_usage_does_not() {
+    let mut keyspace = Keyspace::latest(1);
     run(&mut keyspace, "hset key field value");
-    let usage = run(&mut keyspace, "memory usage key");
-    assert_eq!(format!(":{}", keyspace.used_memory()), usage);
-
-    keyspace.replicated.databases.get_mut(0).clock.upgrade_to(LogVersion::SECOND_COUNT.number());
     assert!(keyspace.used_memory() < keyspace.key_bytes() / 3);
-    assert_eq!(run(&mut keyspace, "memory usage key"), usage);
+    assert_eq!(run(&mut keyspace, "memory usage key"), format!(":{}", keyspace.key_bytes()));
 }

@@ -57,10 +57,7 @@ impl Keyspace {
             let bytes = item.map_or(0, |item| item.size().footprint.min(most_bytes));
             bytes > ALWAYS_ALLOWED_BYTES / 2 && !self.local.limits.has_room_before(Threshold::Adding, bytes)
         };
-        spec.properties.only_removes
-            && most_bytes > ALWAYS_ALLOWED_BYTES / 2
-            && spec.check_version(args, self.clock().log_version()).is_ok()
-            && lacks_room()
+        spec.properties.only_removes && most_bytes > ALWAYS_ALLOWED_BYTES / 2 && lacks_room()
     }
 
     /// Whether the process may lack the memory to undo an entry's `writes`, because one is a
@@ -72,9 +69,7 @@ impl Keyspace {
 
     /// Whether any of an entry's `writes` may take more elements than the process has the memory for.
     pub(crate) fn may_take_too_many(&self, writes: &[u8]) -> bool {
-        self.clock().log_version().has_trials()
-            && !self.has_room_to_take_all()
-            && any_write(writes, |spec, args| spec.class(args) == Class::PopWithCount)
+        !self.has_room_to_take_all() && any_write(writes, |spec, args| spec.class(args) == Class::PopWithCount)
     }
 
     /// Whether an entry must wait until the copies of the keys are freed, because the process lacks the memory to apply it

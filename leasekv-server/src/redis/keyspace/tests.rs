@@ -625,7 +625,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "-NOSCRIPT No matching script. Please use EVAL. ");
     let known = [&[&b"once"[..], b"u"], script].concat();
     assert_eq!(write(spec, &known, Protocol::Resp2), "*2 :3 $-1 ");
-    assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
+    assert!(write(spec, &unknown, Protocol::Resp2).ends_with("its first write has run "));
 }
 
 /// Scripts must not be allowed in version 1 of the log format, because old servers cannot run them.

@@ -136,40 +136,70 @@ fn earlier_tokens_match_any_command_and_their_five_minutes_begin_with_the_upgrad
     assert!(snapshot(&members[0]) == snapshot(&members[1]), "the members differ");
 }
 
+/// What a second request with the same token is.
+#[derive(Clone, Copy, PartialEq)]
+enum Second {
+    Retry,
+    /// A token of log version 9 takes it for a retry.
+    OtherArguments,
+    OtherWrite,
+}
+
 #[test]
-fn a_token_belongs_to_its_command_and_its_keys() {
-    let by_sha1 = format!("once t evalsha {} 1 a", sha1(b"return(7)"));
+fn a_token_belongs_to_its_words_or_to_its_keys_if_it_is_from_version_9() {
+    use Second::*;
+    let by_sha1 = |text: &[u8]| format!("once t evalsha {} 1 a", sha1(text));
     let cases = [
-        ("once t set a 1", "once t SET a 2 nx", true),
-        ("once t set a 1", "once t set b 1", false),
-        ("once t set a 1", "once t append a 1", false),
-        ("once t set a 1", "#1 once t set a 1", false),
-        ("once t mset a 1 b 2", "once t mset a 3 b 4", true),
-        ("once t mset a 1 b 2", "once t mset a 1 c 2", false),
-        ("once t del a b", "once t del ab", false),
-        ("once t del a b", "once t del a", false),
-        ("once t lmove a b left left", "once t lmove b a left left", false),
-        ("once t lmpop 1 a left", "once t lmpop 1 a right count 2", true),
-        ("once t lmpop 1 a left", "once t lmpop 1 b left", false),
-        ("once t zunionstore a 1 b", "once t zunionstore a 1 c", false),
-        ("once t sort a store b", "once t sort a store c", false),
-        ("once t xgroup create a g $ mkstream", "once t xgroup create a h 0", true),
-        ("once t xgroup create a g $ mkstream", "once t xgroup create b g $ mkstream", false),
-        ("once t xgroup create a g $ mkstream", "once t xgroup destroy a g", false),
-        ("once t xreadgroup group g c streams a >", "once t xreadgroup group g c streams b >", false),
-        ("once t eval return(7) 1 a", &by_sha1, true),
-        ("once t eval return(7) 1 a", "once t eval return(8) 1 a other", true),
-        ("once t eval return(7) 1 a", "once t eval return(7) 1 b", false),
-        ("once t eval return(7) 1 a", "once t fcall f 1 a", false),
+        ("once t set a 1", "ONCE t SET a 1", Retry),
+        ("once t set a 1", "once t set a 2", OtherArguments),
+        ("once t set a 1", "once t set a 1 nx", OtherArguments),
+        ("once t set a paid", "once t set a PAID", OtherArguments),
+        ("once t incrby a 5", "once t incrby a -5", OtherArguments),
+        ("once t rpush a b c", "once t rpush a bc", OtherArguments),
+        ("once t lpop a", "once t lpop a 2", OtherArguments),
+        ("once t publish a 1", "once t publish b 1", OtherArguments),
+        ("once t set a 1", "once t set b 1", OtherWrite),
+        ("once t set a 1", "once t append a 1", OtherWrite),
+        ("once t set a 1", "#1 once t set a 1", OtherWrite),
+        ("once t mset a 1 b 2", "once t mset a 3 b 4", OtherArguments),
+        ("once t mset a 1 b 2", "once t mset a 1 c 2", OtherWrite),
+        ("once t del a b", "once t del ab", OtherWrite),
+        ("once t del a b", "once t del a", OtherWrite),
+        ("once t lmove a b left left", "once t lmove b a left left", OtherWrite),
+        ("once t lmpop 1 a left", "once t lmpop 1 a right count 2", OtherArguments),
+        ("once t lmpop 1 a left", "once t lmpop 1 b left", OtherWrite),
+        ("once t zunionstore a 1 b", "once t zunionstore a 1 c", OtherWrite),
+        ("once t sort a store b", "once t sort a store c", OtherWrite),
+        ("once t xadd a maxlen ~ 5 * f v", "once t XADD a maxlen ~ 5 * f v", Retry),
+        ("once t xgroup create a g $ mkstream", "once t XGROUP CREATE a g $ mkstream", Retry),
+        ("once t xgroup create a g $ mkstream", "once t xgroup create a h 0", OtherArguments),
+        ("once t xgroup create a g $ mkstream", "once t xgroup create b g $ mkstream", OtherWrite),
+        ("once t xgroup create a g $ mkstream", "once t xgroup destroy a g", OtherWrite),
+        ("once t xreadgroup group g c streams a >", "once t xreadgroup group g c streams b >", OtherWrite),
+        ("once t eval return(7) 1 a", &by_sha1(b"return(7)"), Retry),
+        (
+            "once t eval return(7) 1 a",
+            &by_sha1(b"return(7)").to_uppercase().replace(" T ", " t ").replace(" 1 A", " 1 a"),
+            Retry,
+        ),
+        ("once t eval return(7) 1 a", &by_sha1(b"return(8)"), OtherArguments),
+        ("once t eval return(7) 1 a", "once t eval return(8) 1 a", OtherArguments),
+        ("once t eval return(7) 1 a", "once t eval return(7) 1 a other", OtherArguments),
+        ("once t eval return(7) 1 a", "once t eval return(7) 1 b", OtherWrite),
+        ("once t eval return(7) 1 a", "once t fcall f 1 a", OtherWrite),
     ];
-    for (first, second, is_retry) in cases {
-        for first_way in WAYS {
-            let mut keyspace = Keyspace::latest(1);
+    for (first, second, kind) in cases {
+        for (first_way, versions) in WAYS.into_iter().flat_map(|way| [[9, 9], [9, 10], [10, 10]].map(|it| (way, it))) {
+            let mut keyspace = of_version(versions[0]);
             let reply = first_way(&mut keyspace, first);
+            upgrade(&mut keyspace, versions[1]);
             let before = snapshot(&keyspace);
             keyspace = through_snapshot(&keyspace);
-            assert_eq!(first_way(&mut keyspace, second), if is_retry { &reply } else { REUSED }, "{first}; {second}");
-            assert!(WAYS.iter().all(|way| way(&mut keyspace, first) != REUSED), "{first}");
+            let is_retry = kind == Retry || kind == OtherArguments && versions[0] == 9;
+            let expected = if is_retry { &reply } else { REUSED };
+            assert_eq!(first_way(&mut keyspace, second), expected, "{versions:?}: {first}; {second}");
+            assert_eq!(first_way(&mut keyspace, first), reply, "{versions:?}: {first}");
+            assert!(WAYS.iter().all(|way| way(&mut keyspace, first) != REUSED), "{versions:?}: {first}");
             assert!(snapshot(&keyspace) == before, "{second} has changed something");
         }
     }
@@ -182,14 +212,39 @@ fn a_token_belongs_to_its_command_and_its_keys() {
 /// Stored logs and snapshots have these hashes.
 #[test]
 fn the_hashes_of_tokens_and_of_commands_never_change() {
-    let mut keyspace = Keyspace::latest(1);
-    run(&mut keyspace, "#3 once token del a b");
-    crowd_out(&mut keyspace, "large");
-    let record = &snapshot_chunks(&keyspace, 1)[1];
-    assert_eq!(
-        crate::redis::number::hex(record),
-        "06016f00105c1d12b74978cc5d057ce28a1173548a043a300d0a08000000000000000004d31ab9bf"
-    );
+    for (version, line, fingerprint) in [
+        (9, "#3 once token del a b", "d31ab9bf"),
+        (10, "#3 once token del a b", "9ccb6ea3"),
+        (10, "once token eval return(0) 1 a b", "4be2e298"),
+    ] {
+        let mut keyspace = of_version(version);
+        run(&mut keyspace, line);
+        crowd_out(&mut keyspace, "large");
+        assert_eq!(
+            crate::redis::number::hex(&snapshot_chunks(&keyspace, 1)[1]),
+            format!("06016f00105c1d12b74978cc5d057ce28a1173548a043a300d0a08000000000000000004{fingerprint}")
+        );
+    }
+}
+
+#[test]
+fn a_score_keeps_the_text_of_the_version_in_which_it_was_stored() {
+    let copy = "eval redis.call('set','copy',redis.call('zscore','z','m'))return{double=0.1} 0";
+    for way in WAYS {
+        // The two ways have different protocols.
+        let text = |keyspace: &mut Keyspace, line| way(keyspace, line).rsplit([' ', ',']).next().map(str::to_owned);
+        let mut keyspace = of_version(9);
+        assert_eq!(text(&mut keyspace, "once old zincrby z 19.99 m").as_deref(), Some("19.989999999999998"));
+        assert_eq!(text(&mut keyspace, copy).as_deref(), Some("0.10000000000000001"));
+        upgrade(&mut keyspace, 10);
+        for line in ["once old zincrby z 19.99 m", "get copy"] {
+            assert_eq!(text(&mut keyspace, line).as_deref(), Some("19.989999999999998"));
+        }
+        assert_eq!(text(&mut keyspace, copy).as_deref(), Some("0.1"));
+        for line in ["once new zincrby z 0 m", "get copy"] {
+            assert_eq!(text(&mut keyspace, line).as_deref(), Some("19.99"));
+        }
+    }
 }
 
 #[test]

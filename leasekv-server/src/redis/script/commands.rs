@@ -8,12 +8,13 @@ use super::error::ScriptError;
 use super::format;
 use super::host::{Function, Host};
 use super::replies::{error_table, status_table};
-use super::{sha1, shortest};
+use super::sha1;
 use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::op::Op;
 use crate::redis::reply::{Protocol, Reply};
+use crate::redis::shortest;
 use crate::redis::table::{Kind, Spec, find, look_up};
 
 /// `redis.log` cuts longer messages, as Redis does.
@@ -201,7 +202,8 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
     let version = LogVersion::new(host.version());
     // Only a legacy script can fail to see the command to which a subcommand belongs.
     let spec = look_up(args).ok().filter(|_| !host.is_legacy() || find_for(host, args[0]).is_some());
-    let spec = spec.filter(|spec| exists_for(host, spec) && !spec.has_too_many_words(args, version));
+    let has_too_many_words = |spec: &Spec| spec.op == Op::Zrank && args.len() > 3 && !version.has_options_of_7_4();
+    let spec = spec.filter(|spec| exists_for(host, spec) && !has_too_many_words(spec));
     let spec = spec.ok_or_else(|| {
         let found = find_for(host, args[0]);
         let has_subcommand = args.len() > 1 && found.is_some_and(|it| it.arity == -2);

@@ -16,7 +16,6 @@
 //! | `host` | what library functions need from an interpreter |
 //! | `commands`, `replies` | the functions of `redis`, and the tables for error and status replies |
 //! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
-//! | `shortest` | numbers as the arguments of commands |
 //! | `json`, `msgpack`, `structs` | the functions of `cjson`, `cmsgpack` and `struct` |
 //! | `handles` | keeps a limit of `cmsgpack` for old log entries |
 //! | `stack` | safe access to Lua's stack |
@@ -39,7 +38,6 @@ mod legacy;
 mod msgpack;
 mod numbers;
 mod replies;
-mod shortest;
 mod stack;
 mod structs;
 

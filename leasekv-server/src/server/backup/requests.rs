@@ -41,6 +41,9 @@ const OVERHEAD_BYTES: usize = 32;
 /// The latest Unix time, in milliseconds, at which Redis lets a field of a hash expire.
 const MAX_FIELD_EXPIRY_MS: u64 = (1 << 46) - 1;
 
+/// The consumer that claims a released entry if its group has no other; see [`write_pending_entries`].
+const STAND_IN_CONSUMER: &[u8] = b"leasekv-released";
+
 /// The maximum number of concurrent exports. Exports cost memory: each one keeps a frozen copy of the keyspace alive.
 pub(crate) const MAX_EXPORTS: usize = 4;
 
@@ -247,8 +250,12 @@ fn write_field_ttls(
 /// A pending entry is recreated with `XCLAIM`, which ignores an ID that is not in the stream. But an entry can still be
 /// pending after it was deleted. So for each pending ID, a placeholder entry is added and then claimed. The
 /// placeholders are removed afterwards. This works only before the real entries are added, because `XADD` needs
-/// increasing IDs. Released entries are recreated with `XNACK`, after their group's placeholders and in the order of their
-/// release.
+/// increasing IDs.
+///
+/// Released entries are recreated with `XNACK`, after their group's placeholders and in the order of their release. Valkey
+/// lacks that command, and would never deliver them again. So they are claimed first, as if they had been delivered in
+/// 1970. A claim creates its consumer, so it names one that the group has, if there is any. Only these claims end with
+/// `TIME 0`, by which the import skips them.
 ///
 /// `chunk` begins with the stream's first item, and `next` is the position of the following chunk.
 fn write_pending_entries(
@@ -261,36 +268,46 @@ fn write_pending_entries(
     let clear = |to: &mut _| {
         request(&[b"XTRIM", key, b"MAXLEN", b"0"], to).and_then(|()| request(&[b"XSETID", key, b"0-0"], to))
     };
-    // Returns the `XCLAIM` or `XNACK` request for a row that is a pending entry, and `None` for any other row.
-    let claim = |row: &[u8]| -> io::Result<Option<Words>> {
+    // Returns the request that a row ends with, such as `XCLAIM` for a pending entry.
+    let words_of = |row: &[u8]| -> io::Result<Words> {
         let requests = restore_stream_requests(key, row, false, |ms| frozen.to_unix_ms(ms));
-        Ok(requests.map_err(io::Error::other)?.pop().filter(|words| matches!(&*words[0], b"XCLAIM" | b"XNACK")))
+        Ok(requests.map_err(io::Error::other)?.pop().expect("each row has a request"))
     };
-    let send = |words: Words, to: &mut _| request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to);
     let release = |rows: &mut Vec<Vec<u8>>, to: &mut _| {
         rows.sort_by_cached_key(|row| release_order(row));
-        rows.drain(..).try_for_each(|row| claim(&row)?.map_or(Ok(()), |words| send(words, to)))
+        rows.drain(..).try_for_each(|row| request(&Vec::from_iter(words_of(&row)?.iter().map(Vec::as_slice)), to))
     };
-    let (mut groups, mut released) = (BTreeSet::new(), Vec::new());
+    let (mut groups, mut released, mut consumers) = (BTreeSet::new(), Vec::new(), BTreeMap::new());
     for_each_item((database, key), (chunk, next), frozen, |rows| {
-        // Pending entries are a stream's last rows, in the order of their groups. So if an item's last row is not a
-        // pending entry, the item has no pending entries.
-        if rows.last().map_or(Ok(None), |last| claim(last))?.is_none() {
+        // A stream's rows have its entries first, and end with its consumers and its pending entries, by group.
+        let last = rows.last().map(|last| words_of(last)).transpose()?;
+        if last.is_none_or(|words| matches!(&*words[0], b"XADD" | b"XSETID")) {
             return Ok(());
         }
         for row in rows {
-            let Some(words) = claim(row)? else { continue };
-            let is_released = words[0] == b"XNACK";
-            let (group, id) = (&words[2], &words[if is_released { 6 } else { 5 }]);
-            if groups.insert(group.clone()) {
+            let words = words_of(row)?;
+            let words = Vec::from_iter(words.iter().map(Vec::as_slice));
+            let (group, id) = match words[..] {
+                [b"XCLAIM", _, group, _, _, id, ..] | [b"XNACK", _, group, _, _, _, id, ..] => (group, id),
+                [b"XGROUP", b"CREATECONSUMER", _, group, consumer] => {
+                    consumers.insert(group.to_vec(), consumer.to_vec());
+                    continue;
+                }
+                _ => continue,
+            };
+            if groups.insert(group.to_vec()) {
                 release(&mut released, to)?;
                 request(&[b"XGROUP", b"CREATE", key, group, b"0", b"MKSTREAM"], to)?;
                 clear(to)?;
             }
             request(&[b"XADD", key, id, b"x", b"y"], to)?;
-            match is_released {
-                true => released.push(row.to_vec()),
-                false => send(words, to)?,
+            if let [b"XNACK", .., b"RETRYCOUNT", count, _] = words[..] {
+                released.push(row.to_vec());
+                let consumer = consumers.get(group).map_or(STAND_IN_CONSUMER, Vec::as_slice);
+                let options: [&[u8]; _] = [b"RETRYCOUNT", count, b"JUSTID", b"FORCE", b"TIME", b"0"];
+                request(&[&[b"XCLAIM", key, group, consumer, b"0", id], &options[..]].concat(), to)?;
+            } else {
+                request(&words, to)?;
             }
         }
         Ok(())

@@ -35,7 +35,7 @@ use log::info;
 use super::asking::{ClusterClient, TIMEOUT, explain_error};
 use super::remote::{Breakage, ErrorReply, RequestError, Server};
 use super::resp::info_field;
-use crate::member::peers::split_brain::{HAS_STOPPED, STOPPED_FIELD};
+use crate::member::peers::split_brain::STOPPED_FIELD;
 use crate::redis::number::hex;
 use crate::redis::{Kind, Spec, find};
 use crate::server::config::fatal::Fatal;
@@ -310,10 +310,7 @@ fn parse_other_member(info: &str, run_id: &[u8]) -> Result<Finding, RequestError
     let has_keys = info.contains(":keys=");
     let called = info.lines().filter_map(|line| find(line.strip_prefix("cmdstat_")?.split_once(':')?.0.as_bytes()));
     Ok(Finding::Member(OtherMember {
-        has_stopped: match field(STOPPED_FIELD) {
-            "" => field("not_ready_reason").contains(HAS_STOPPED),
-            flag => flag == "1",
-        },
+        has_stopped: field(STOPPED_FIELD) == "1",
         has_keys,
         is_ready: field("ready") == "1",
         is_used: is_used(has_keys, field("used_memory_peak").parse().unwrap_or(0), called),
@@ -495,22 +492,17 @@ mod tests {
             ("run_id:01;used_memory_peak:1;cmdstat_get:calls=1;cmdstat_set:calls=1", Some((false, true, 0))),
             ("run_id:01;used_memory_peak:1;cmdstat_get:calls=1;cmdstat_info:calls=1", Some((false, false, 0))),
             ("run_id:01;used_memory_peak:0;cmdstat_del:calls=1", Some((false, false, 0))),
-            ("run_id:01;ready:0;not_ready_reason:this server has stopped serving", Some((false, false, 0))),
+            ("run_id:01;ready:0;split_brain_stop:1", Some((false, false, 0))),
             ("run_id:ab;ready:1", None),
         ] {
             let member = match parse_other_member(&info.replace(';', "\r\n"), &[0xab]).expect(info) {
                 Finding::Member(member) => Some(member),
                 Finding::Silence | Finding::NoOtherMember => None,
             };
-            let flags = (info.contains("stopped"), info.contains("db3"));
+            let flags = (info.contains("stop:1"), info.contains("db3"));
             assert!(member.is_none_or(|it| (it.has_stopped, it.has_keys) == flags), "{info}");
             assert_eq!(member.map(|it| (it.is_ready, it.is_used, it.uptime_seconds)), expected, "{info}");
         }
         assert!(parse_other_member("ready:1", &[0xab]).is_err());
-        for (flag, reason) in [(0, "this server has stopped serving"), (1, "other words")] {
-            let info = format!("run_id:01\r\nnot_ready_reason:{reason}\r\nsplit_brain_stop:{flag}");
-            let found = parse_other_member(&info, &[0xab]);
-            assert!(matches!(found, Ok(Finding::Member(it)) if it.has_stopped == (flag == 1)), "{info}");
-        }
     }
 }

@@ -56,9 +56,9 @@ const STATUS_FLAG: u32 = 1 << 31;
 /// A flag in a frame's length field. If it is set, the frame holds a message about forwarded requests.
 const FORWARDED_FLAG: u32 = 1 << 30;
 
-/// The end of the first frame. Release 0.11.0 uses checksums only if it finds this.
+/// The end of the first frame. Release 0.13.0 accepts the frame only if it finds this.
 const HELLO_TRAILER: &[u8] = b"\0crc32c";
-/// The end of a [`Response::Answer`]. Release 0.11.0 uses checksums and pings only if it finds this.
+/// The end of a [`Response::Answer`]. Release 0.13.0 accepts the answer only if it finds this.
 const ANSWER_TRAILER: &[u8] = b"\0crc32c\0pings";
 /// The end of a [`Response::Dismissal`], which has no checksum.
 const DISMISSAL_TRAILER: &[u8] = b"\0pings";
@@ -95,8 +95,8 @@ pub(crate) enum Response {
 /// The reason to refuse a member whose handshake or response has no checksum. Both members log it.
 pub(crate) fn too_old(member: Id) -> String {
     format!(
-        "member {member} runs release 0.6.0 or earlier, which is too old for a rolling upgrade to a release after \
-         0.11.0. Upgrade all members to 0.11.0 first and then to 0.12.0, or stop all of them and then upgrade"
+        "member {member} runs release 0.6.0 or earlier, which is too old for a rolling upgrade. Upgrade all members to 0.11.0 \
+         first, and then release by release, or stop all of them and then upgrade"
     )
 }
 

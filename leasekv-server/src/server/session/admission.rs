@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use super::client::Client;
 use super::client_budget::SHORT_BYTES;
-use super::commands::versions::Verdict;
 use super::commands::{channels, monitor, standalone, transactions};
 use super::connections::Connection;
 use super::facts::Facts;
@@ -214,11 +213,6 @@ pub(super) fn decide<'a>(
     // does not report the server as healthy too early.
     if server.is_starting() && (client.is_standalone || spec.kind != Kind::Connection) {
         return Decision::Hold(Hold::Start);
-    }
-    match server.verdict(client, spec, request.args, request.has_caught_up) {
-        Verdict::Run => {}
-        Verdict::CatchUp(_) if server.can_catch_up(client, now) => return Decision::Hold(Hold::CatchUp),
-        Verdict::CatchUp(error) | Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
     }
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::KEY_ACCESS_FORBIDDEN));

@@ -5,7 +5,6 @@
 
 use super::client::Client;
 use super::commands::submitting;
-use super::commands::versions::{self, Verdict};
 use super::shared::Shared;
 use crate::member::forwarding::Availability;
 use crate::member::peers::split_brain::ServingState;
@@ -43,8 +42,6 @@ pub(super) trait Facts {
     fn room_for_waiters(&self) -> usize;
     /// The estimated length of the reply to a read or write.
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
-    /// Whether the current log version allows a request to run. See [`versions::check`].
-    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool) -> Verdict;
 }
 
 impl Facts for Shared {
@@ -109,10 +106,5 @@ impl Facts for Shared {
     #[inline]
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         self.keyspace().reply_bytes(spec, args)
-    }
-
-    #[inline]
-    fn verdict(&self, client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool) -> Verdict {
-        versions::check(client, spec, args, has_caught_up, self)
     }
 }

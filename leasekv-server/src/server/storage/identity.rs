@@ -99,8 +99,8 @@ pub(crate) fn check_held_format(settings: &Settings) -> Result<(), Fatal> {
     }
     Err(format!(
         "--data {}: --hold-version cannot keep disk format {format}, because this release serves only log version {} and later. \
-         Finish the format upgrade first: run all members on 0.11.0 without --hold-version. Or remove that option here. Both \
-         end the way back to 0.5.0 and earlier",
+         Finish the format upgrade first: restart all members on their present release without --hold-version, and upgrade \
+         them to 0.13.0. Or stop all members, and remove that option. Both end the way back to 0.11.0 and earlier",
         settings.data.display(),
         LogVersion::OLDEST_SERVED
     )

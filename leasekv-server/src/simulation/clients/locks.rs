@@ -119,9 +119,9 @@ pub(crate) fn add_request(client: &mut Client, cluster: &mut Cluster) -> bool {
             (PendingRequest::Push { list, element }, request)
         }
         (Some(_), 1..) => {
-            let request = match cluster.plan.hold {
-                Some(_) => request(&["DELIFEQ", &key, &lock.token]),
-                None => request(&["DELEX", &key, "IFEQ", &lock.token]),
+            let request = match rng.random() {
+                true => request(&["DELIFEQ", &key, &lock.token]),
+                false => request(&["DELEX", &key, "IFEQ", &lock.token]),
             };
             let taken = client.locker.taken.last_mut().expect("it has a number");
             taken.released_at.get_or_insert(now);

@@ -21,7 +21,8 @@ const LARGE: u64 = 1_000_000_000_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Attempt {
     Same(usize),
-    OtherKey(usize),
+    /// It has another key, or another increment.
+    Other(usize),
 }
 
 struct Write {
@@ -29,6 +30,10 @@ struct Write {
     /// How often it was sent and not refused.
     attempts: usize,
     is_acknowledged: bool,
+    /// Whether it was first sent after the format upgrade, so that its token tells increments apart.
+    follows_upgrade: bool,
+    /// Whether it was first sent before the format upgrade, and again after it.
+    spans_upgrade: bool,
 }
 
 #[derive(Default)]
@@ -45,7 +50,7 @@ pub(super) fn is_reply_gone(reply: &[u8]) -> bool {
 }
 
 impl Retries {
-    pub(super) fn next_request(&mut self, rng: &mut Xoshiro256PlusPlus) -> (Request, Attempt) {
+    pub(super) fn next_request(&mut self, is_upgraded: bool, rng: &mut Xoshiro256PlusPlus) -> (Request, Attempt) {
         let count = self.0.len();
         let number = match rng.random_range(0..4) {
             0 => count.saturating_sub(rng.random_range(1..4)),
@@ -53,15 +58,25 @@ impl Retries {
             _ => count,
         };
         if number == count {
-            self.0.push(Write { increment: if rng.random() { 1 } else { LARGE }, attempts: 0, is_acknowledged: false });
+            self.0.push(Write {
+                increment: if rng.random() { 1 } else { LARGE },
+                attempts: 0,
+                is_acknowledged: false,
+                follows_upgrade: is_upgraded,
+                spans_upgrade: false,
+            });
         }
         let (write, token) = (&mut self.0[number], name(number));
-        let (key, attempt) = match write.is_acknowledged && rng.random_bool(0.2) {
-            true => (OTHER_KEY, Attempt::OtherKey(number)),
-            false => (&*token, Attempt::Same(number)),
+        let (key, increment, attempt) = match write.is_acknowledged && rng.random_bool(0.2) {
+            true if write.follows_upgrade && rng.random() => (&*token, write.increment + 1, Attempt::Other(number)),
+            true => (OTHER_KEY, write.increment, Attempt::Other(number)),
+            false => {
+                write.attempts += 1;
+                write.spans_upgrade |= is_upgraded && !write.follows_upgrade;
+                (&*token, write.increment, Attempt::Same(number))
+            }
         };
-        write.attempts += usize::from(key == token);
-        (request(&["ONCE", &token, "INCRBY", key, &write.increment.to_string()]), attempt)
+        (request(&["ONCE", &token, "INCRBY", key, &increment.to_string()]), attempt)
     }
 
     pub(super) fn note_refusal(&mut self, attempt: Attempt) {
@@ -72,16 +87,19 @@ impl Retries {
 
     /// Whether any other reply is right.
     pub(super) fn accept(&mut self, attempt: Attempt, reply: &[u8], coverage: &mut Coverage) -> bool {
-        let (Attempt::Same(number) | Attempt::OtherKey(number)) = attempt;
+        let (Attempt::Same(number) | Attempt::Other(number)) = attempt;
         let write = &mut self.0[number];
         write.is_acknowledged = true;
+        if write.spans_upgrade {
+            coverage.count(Case::FormatUpgrade);
+        }
         match attempt {
             Attempt::Same(_) if is_reply_gone(reply) => {
                 coverage.count(Case::TokenWithoutReply);
                 write.attempts > 1 && write.increment == LARGE
             }
             Attempt::Same(_) => reply == format!(":{}\r\n", write.increment).as_bytes(),
-            Attempt::OtherKey(_) => {
+            Attempt::Other(_) => {
                 coverage.count(Case::ReusedToken);
                 reply.ends_with(b"other keys, and its first write has run\r\n")
             }
@@ -97,7 +115,7 @@ impl Retries {
         if counter(OTHER_KEY).is_some() {
             return Err("a reused token has run another write".to_owned());
         }
-        for (number, Write { increment, attempts, is_acknowledged }) in self.0.iter().enumerate() {
+        for (number, Write { increment, attempts, is_acknowledged, .. }) in self.0.iter().enumerate() {
             let (key, found) = (name(number), counter(&name(number)));
             if !found.as_ref().map_or(!is_acknowledged, |found| *attempts > 0 && *found == increment.to_string()) {
                 return Err(format!("{key} is {found:?} after {attempts} attempts to add {increment} once"));

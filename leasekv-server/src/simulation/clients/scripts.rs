@@ -111,7 +111,8 @@ fn with_token(token: &str, inner: Request) -> Request {
 }
 
 impl Scripts {
-    /// Adds a few requests to a pipeline. `unique` is a new number. The checks of [`Retries`] need the format upgrade.
+    /// Adds a few requests to a pipeline. `unique` is a new number. `is_upgraded` says whether the member has the latest
+    /// log version.
     pub(crate) fn add_requests(
         &mut self,
         client: &mut Client,
@@ -123,8 +124,8 @@ impl Scripts {
             let (request, step) = self.libraries.next_request(MARK, rng);
             client.add(request, PendingRequest::Script(Expected::Library(step)));
         }
-        for _ in (0..rng.random_range(0..4)).filter(|_| is_upgraded) {
-            let (request, attempt) = self.retries.next_request(rng);
+        for _ in 0..rng.random_range(0..4) {
+            let (request, attempt) = self.retries.next_request(is_upgraded, rng);
             client.add(request, PendingRequest::Script(Expected::Retry(attempt)));
         }
         let token = format!("token{unique}");

@@ -67,28 +67,3 @@ fn the_clients_of_the_other_members_do_not_notice_the_format_upgrade() {
         assert_eq!(world.replies(watcher)[3], format!("*1\r\n${}\r\n{count}\r\n", count.to_string().len()));
     }
 }
-
-#[test]
-fn a_member_that_has_missed_the_format_upgrade_does_not_ask_for_it() {
-    let until = 5 * SECOND;
-    let mut world = quiet_world(1, Plan { hold: Some(Hold { members: 1, until }), ..Plan::default() });
-    restart(&mut world, 0);
-    world.run_until(until);
-    let leader = world.cluster.leader();
-    let follower = 3 - leader;
-    let [at_leader, at_follower] = [leader, follower].map(|index| world.connect(index));
-    let newer = "DELEX lock";
-    world.send(at_leader, newer);
-    world.await_replies(1);
-    assert!(world.replies(at_leader)[0].contains("needs an upgrade"), "{:?}", world.replies(at_leader));
-
-    world.cluster.stop(0, Some(SECOND / 20));
-    world.run_for(SECOND / 25);
-    world.cluster.cut_off(follower);
-    let is_upgraded = |world: &World| world.cluster.member(leader).version() == LogVersion::LATEST.number();
-    assert_eq!(world.wait_for("the upgrade", SECOND, is_upgraded), Ok(()));
-    [at_leader, at_follower].into_iter().for_each(|client| world.send(client, newer));
-    world.await_replies(3);
-    assert_eq!(world.replies(at_leader)[1], ":0\r\n");
-    assert!(world.replies(at_follower)[0].starts_with("-MOVED"), "{:?}", world.replies(at_follower));
-}

@@ -180,9 +180,7 @@ fn list(link: &mut Link<impl Dialer>, filter: &[&[u8]]) -> Result<Listed, Error>
     let words = [&[&b"FUNCTION"[..], b"LIST", b"WITHCODE"], filter].concat();
     let reply = link.retry(|connection| connection.call(&words))?;
     let lacks_functions = |error: &str| {
-        ErrorReply::parse(error) == ErrorReply::UnknownCommand
-            || error.starts_with("ERR unknown subcommand")
-            || error.contains("needs an upgrade of all members")
+        ErrorReply::parse(error) == ErrorReply::UnknownCommand || error.starts_with("ERR unknown subcommand")
     };
     let read = |library: &Value| match (library.field("library_name"), library.field("library_code")) {
         (Some(Value::Text(name)), Some(Value::Text(text))) => Some((name.clone(), text.clone())),

@@ -16,11 +16,11 @@ use super::open_value::OpenValue;
 use super::ownership::Fingerprint;
 use super::report::{Report, counted};
 use super::selection::{Existing, NOTHING_SELECTED, Selection, name_misses};
-use super::target::{Destination, Target, require_log_version};
+use super::target::Destination;
 use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
-use crate::redis::{find, glob};
+use crate::redis::glob;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
 
@@ -59,12 +59,6 @@ impl BackupFile {
 pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let backup = Backup::check(file, selection, &report)?;
-    if backup.has_released_entries {
-        let info = Target::to(destination, 0, &report).ask_one(0, &[b"INFO"])?;
-        require_log_version(&info, find(b"xnack").expect("a command").version).map_err(|problem| {
-            format!("the backup has entries that XNACK has released, but the target {problem}. Nothing was imported")
-        })?;
-    }
     let mut writer = Writer::begin(destination, backup.name(), selection, true, &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;
@@ -89,8 +83,6 @@ struct Backup<'a> {
     selection: &'a Selection,
     /// The number of its keys that are selected.
     selected: u64,
-    /// Whether a selected stream has entries that `XNACK` has released.
-    has_released_entries: bool,
     /// The result of [`name_misses`].
     misses: String,
 }
@@ -135,6 +127,8 @@ impl Request<'_> {
             [b"HPEXPIREAT", _, time, _, _, ref names @ ..] => {
                 writer.expire_fields(database, key, names, FieldExpiry::Unix(time))
             }
+            // This claim is for servers without `XNACK`. Here it could only leave a consumer that the group never had.
+            [b"XCLAIM", .., b"TIME", b"0"] => Ok(()),
             _ => writer.write(database, key, words),
         }
     }
@@ -149,7 +143,7 @@ impl<'a> Backup<'a> {
     ) -> Result<Backup<'a>, Error> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
-        let (mut last, mut is_scattered, mut has_released_entries) = (None, false, false);
+        let (mut last, mut is_scattered) = (None, false);
         // The patterns that have selected no key so far, and those that are the name of a key which they leave out.
         let (mut unused, mut literal) = (selection.patterns.clone(), Vec::new());
         let contents = read(&file, &shown, report, |request| {
@@ -160,7 +154,6 @@ impl<'a> Backup<'a> {
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
             }
-            has_released_entries |= request.words[0] == b"XNACK" && request.is_selected(selection);
             if request.is_first() && request.is_selected(selection) {
                 selected += 1;
                 unused.retain(|pattern| !glob::matches(pattern.as_bytes(), request.key));
@@ -190,7 +183,7 @@ impl<'a> Backup<'a> {
         if selected == 0 && !selection.has_no_database_or_match() {
             return Err(format!("{misses}{NOTHING_SELECTED}").into());
         }
-        Ok(Backup { file, shown, contents, selection, selected, has_released_entries, misses })
+        Ok(Backup { file, shown, contents, selection, selected, misses })
     }
 
     /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted

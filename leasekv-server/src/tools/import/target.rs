@@ -9,6 +9,7 @@ use super::connection::{Cause, Connection, ConnectionError, Value};
 use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
+use crate::redis::LogVersion;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::outbound::asking::{MAX_ADDRESSES, explain_error};
 use crate::server::outbound::remote::{ErrorReply, RequestError, Server, TlsFailures};
@@ -16,8 +17,6 @@ use crate::server::session::commands::members::COMMAND;
 
 /// The longest wait for a connection or a reply, after which another member is tried.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The oldest log version of a target. Only a cluster of 0.11.0 or earlier can serve with an older one.
-const MIN_LOG_VERSION: u32 = 8;
 
 /// The cluster that gets the keys.
 #[derive(Debug)]
@@ -60,17 +59,6 @@ pub(super) fn permitted(reply: Value) -> Result<Value, ConnectionError> {
     }
 }
 
-/// Checks the target's reply to `INFO`. The error completes a sentence about the target.
-pub(super) fn require_log_version(info: &Value, version: u32) -> Result<(), String> {
-    match info.info("log_version").and_then(|it| it.parse().ok()) < Some(version) {
-        true => Err(format!(
-            "has not switched to log version {version}. Upgrade all its members, start them without --hold-version, and run \
-             the import again"
-        )),
-        false => Ok(()),
-    }
-}
-
 impl TargetDialer<'_> {
     fn connect(&mut self, address: &str) -> Result<Connection, ConnectionError> {
         let Destination { settings, timeout, .. } = self.destination;
@@ -102,8 +90,15 @@ impl TargetDialer<'_> {
                 format!("the target at {address} is not a leasekv-server. Name a member with --at HOST:PORT").into(),
             ));
         }
-        require_log_version(&info, MIN_LOG_VERSION)
-            .map_err(|problem| ConnectionError::Fatal(format!("the target at {address} {problem}").into()))?;
+        // The keys may need any command, such as `XNACK`.
+        let version = LogVersion::OLDEST_SERVED.number();
+        if info.info("log_version").and_then(|it| it.parse().ok()) < Some(version) {
+            let problem = format!(
+                "the target at {address} has not switched to log version {version}. Upgrade all its members, start them \
+                 without --hold-version, and run the import again"
+            );
+            return Err(ConnectionError::Fatal(problem.into()));
+        }
         self.has_seen_leader = true;
         // Learn the other members' addresses, for a failover. The port of `--listen-standalone` refuses this request.
         // That is harmless, because that port hides failovers.

@@ -16,7 +16,7 @@ use crate::server::outbound::resp::{Client, Limits};
 const EMPTY: &str = "INFO => ; TIME => 0; DBSIZE => :0; SCAN => [0 []]; TYPE => none; EXISTS => :0; PTTL => :-1; \
     PEXPIRETIME => :-1; MEMORY USAGE => :100; FUNCTION LIST => []";
 /// The end of each reply to `INFO`. Of two lines with the same name, the first counts.
-const USUAL_INFO: &str = "leasekv_version:1 log_version:8 role:master run_id:a maxmemory:0 used_memory:0 evicted_keys:0 \
+const USUAL_INFO: &str = "leasekv_version:1 log_version:9 role:master run_id:a maxmemory:0 used_memory:0 evicted_keys:0 \
     rdb_changes_since_last_save:0";
 
 thread_local!(static PRINTED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });

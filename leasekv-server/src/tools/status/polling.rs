@@ -145,9 +145,6 @@ fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) 
     let mut server = connection.take().map_or_else(|| Server::resolve_and_connect(address, settings, TIMEOUT), Ok)?;
     let info = server.info(&["server", "clients", "memory", "persistence", "replication", "keyspace"])?;
     let answer = Answer { info };
-    if answer.number("latest_log_version").is_some_and(|version| version < 9) {
-        return Err(RequestError::Reply("it runs a release before 0.12.0, so use that release's `status`".to_owned()));
-    }
     // The standalone port lacks this field, and its refusal of `LIST` tells the operator which port to use.
     if answer.field("member0").is_none() {
         match server.request(&[COMMAND, "LIST"]) {

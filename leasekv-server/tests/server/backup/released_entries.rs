@@ -23,11 +23,13 @@ fn a_backup_has_format_4_only_while_entries_are_released() {
     send(
         &mut source.client(0),
         "XADD jobs 1 a b; XADD jobs 2 a b; XADD jobs 3 a b; XADD jobs 4 a b; XADD jobs ACKED MAXLEN 9 5 a b;
-         XGROUP CREATE jobs g 0; XGROUP CREATE jobs h 0; XREADGROUP GROUP g ann CLAIM 0 STREAMS jobs >;
+         XGROUP CREATE jobs g 0; XGROUP CREATE jobs h 0; XGROUP CREATE jobs unmanned $;
+         XREADGROUP GROUP g ann CLAIM 0 STREAMS jobs >;
          XREADGROUP GROUP h bob STREAMS jobs >; XACKDEL jobs g DELREF IDS 1 5",
     );
     assert!(has_format(&source.dump(0), 2));
     send(&mut source.client(0), "XNACK jobs g FAIL IDS 3 4 1 3; XNACK jobs h FATAL IDS 2 3 2; XDEL jobs 1");
+    send(&mut source.client(0), "XNACK jobs unmanned FAIL IDS 1 2 FORCE");
     source.kill(0);
     source.restart(0);
     source.leader();
@@ -39,25 +41,6 @@ fn a_backup_has_format_4_only_while_entries_are_released() {
         assert_eq!([claim(cluster, "g"), claim(cluster, "h")], [["4-0", "3-0"], ["3-0", "2-0"]]);
     }
     assert_eq!(source.client(0).submit_line("XACK jobs g 1"), Value::Integer(1));
+    assert_eq!(source.client(0).submit_line("XACK jobs unmanned 2"), Value::Integer(1));
     assert!(has_format(&source.dump(0), 2));
-}
-
-#[test]
-fn a_held_cluster_refuses_released_entries_before_anything_is_written() {
-    let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &["--hold-version"]));
-    send(
-        &mut source.client(0),
-        "SET a new; XADD jobs 1 a b; XGROUP CREATE jobs g 0; XNACK jobs g FAIL IDS 1 1 FORCE; SET z new",
-    );
-    send(&mut target.client(0), "MSET a old jobs old z old");
-    let (backup, import) = (source.dump(0), format!("import - --at {} --existing replace", target.address(0)));
-    let values = || Vec::from_iter(target.client(0).submit_line("MGET a jobs z").into_list().iter().map(Value::text));
-
-    let refusal = run_with_input(PROGRAM, &import, &backup, 1);
-    assert!(refusal.contains("XNACK has released, but the target has not switched to log version 9"), "{refusal}");
-    assert_eq!(values(), ["old", "old", "old"]);
-    assert_eq!(target.client(0).submit_line("DBSIZE"), Value::Integer(3));
-
-    run_with_input(PROGRAM, &format!("{import} --match ?"), &backup, 0);
-    assert_eq!(values(), ["new", "old", "new"]);
 }

@@ -37,6 +37,10 @@ fn tokens_outlast_other_clients_a_snapshot_a_failover_and_a_restart() {
         assert_eq!(client.submit_line(writes[0]), Value::Integer(1));
         writes[1..].iter().for_each(|line| client.submit_line(line).assert_contains("has run, but its reply"));
         client.submit_line("ONCE short INCR other").assert_contains("its first write has run");
+        client.submit_line("ONCE long INCRBY b -1").assert_contains("its first write has run");
+        client
+            .submit_line("ONCE script EVAL return(redis.call('DEL',KEYS[1])) 1 c")
+            .assert_contains("its first write has run");
         client.submit_line("ONCE script DEL c").assert_contains("its first write has run");
         assert_eq!(client.submit_line("ONCE large16 GETEX large").text().len(), 1_000_000);
         let values = client.submit_line("MGET a b c").into_list();

@@ -9,7 +9,7 @@ use leasekv_server::redis::{REDIS_VERSION, table};
 use crate::addresses::free_addresses;
 use crate::backup::dump_at::{PROGRAM, dump, run_with_input};
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE};
 
 /// The name of each command that needs version 6, and a request with enough words.
 fn newer_requests() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
@@ -18,42 +18,6 @@ fn newer_requests() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
         words.resize(words.len().max(spec.arity.unsigned_abs().into()), "x");
         (spec.name, words)
     })
-}
-
-/// A request for each command and option that needs version 9. `x` is a stream with the group `g`.
-pub(super) const REDIS_8_REQUESTS: [&str; 17] = [
-    "SET k v IFNE w",
-    "SET k v GET ifdeq 0000000000000000",
-    "SET k v IFDNE 0000000000000000 EX 1000",
-    "DIGEST k",
-    "DELEX k IFEQ w",
-    "INCREX n",
-    "MSETEX 1 k v EX 1000",
-    "XADD x KEEPREF * f v",
-    "XADD x MAXLEN ~ 100 DELREF * f v",
-    "XADD x ACKED MINID 1 * f v",
-    "XTRIM x MAXLEN 100 KEEPREF",
-    "XTRIM x DELREF MAXLEN 100",
-    "XTRIM x MAXLEN 100 ACKED",
-    "XREADGROUP GROUP g c CLAIM 0 STREAMS x >",
-    "XACKDEL x g IDS 1 1-1",
-    "XDELEX x IDS 1 1-1",
-    "XNACK x g FAIL IDS 1 1-1",
-];
-
-/// Sends a request alone, in a script, in a transaction and, if it writes, in `ONCE`. Returns the first error of each.
-fn errors_in_each_form(client: &mut Client, line: &str) -> Vec<Option<String>> {
-    let words = Vec::from_iter(line.split(' '));
-    let [script, once] =
-        [&["EVAL", "return redis.call(unpack(ARGV))", "0"][..], &["ONCE", line]].map(|it| [it, &words].concat());
-    let mut forms = vec![vec![&words[..]], vec![&script], vec![&["MULTI"], &words, &["EXEC"]]];
-    forms.extend((words[0] != "DIGEST").then(|| vec![&once[..]]));
-    let first_error = |requests: Vec<&[&str]>| {
-        let replies = Vec::from_iter(requests.into_iter().map(|request| client.submit(request)));
-        let mut parts = replies.into_iter().flat_map(|it| if let Value::List(parts) = it { parts } else { vec![it] });
-        parts.find_map(|it| if let Value::Error(text) = it { Some(text) } else { None })
-    };
-    forms.into_iter().map(first_error).collect()
 }
 
 fn reported_versions(client: &mut Client) -> [String; 2] {
@@ -94,11 +58,12 @@ impl Cluster {
 }
 
 #[test]
-fn a_new_cluster_that_is_held_has_the_commands_of_0_11_0_and_grows() {
+fn a_new_cluster_that_is_held_has_all_commands_and_grows() {
     let mut cluster = Cluster::with_data(2, &[STANDALONE, "--hold-version"]);
     cluster.grow(&[]);
     (0..3).for_each(|position| cluster.assert_has_switched(position));
-    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [9; 3]);
+    assert_eq!(cluster.submit_with_retries(&["DELEX", "none"]), Value::Integer(0));
+    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [10; 3]);
     (0..3).for_each(|position| cluster.kill(position));
     // Without a majority, a member cannot apply its log.
     cluster.restart(1);
@@ -121,20 +86,24 @@ fn a_held_member_starts_again_before_its_cluster_is_founded() {
 
 #[test]
 fn a_directory_of_an_old_version_is_not_held_and_stays_as_it_is() {
-    for (archive, name) in [("0.1.0-early", "single"), ("0.2.0", "9"), ("0.5.0", "9")] {
-        let mut cluster =
-            Cluster::unpacked(&format!("{archive}/directories.tar.xz"), &[name], &[STANDALONE, "--hold-version"]);
+    for (archive, name) in [
+        ("0.1.0-early/directories", "single"),
+        ("0.2.0/directories", "9"),
+        ("0.5.0/directories", "9"),
+        ("0.11.0/refused", "8"),
+    ] {
+        let mut cluster = Cluster::unpacked(&format!("{archive}.tar.xz"), &[name], &[STANDALONE, "--hold-version"]);
         let before = cluster.files(0);
         cluster.spawn(0, &[]);
         assert_eq!(cluster.await_exit(0).code(), Some(2));
-        cluster.await_log(0, "run all members on 0.11.0 without --hold-version");
+        cluster.await_log(0, "restart all members on their present release without --hold-version");
         assert!(cluster.files(0) == before, "{archive}");
 
         for options in [&[][..], &["--hold-version"]] {
             cluster.set_options(options);
             cluster.restart(0);
             cluster.assert_has_switched(0);
-            assert_eq!(cluster.disk_format(0), 10);
+            assert_eq!(cluster.disk_format(0), 11);
             cluster.kill(0);
         }
     }
@@ -160,51 +129,39 @@ fn a_new_server_has_the_newer_commands_at_once() {
 }
 
 #[test]
-fn the_commands_of_redis_8_name_the_cause_until_the_last_member_stops_holding() {
+fn once_and_scores_are_as_in_0_13_0_until_the_last_member_stops_holding() {
     let mut cluster = Cluster::with_data(3, &[STANDALONE, "--hold-version"]);
-    cluster.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
     cluster.set_options(&[]);
     for position in 0..2 {
         assert!(cluster.terminate(position).success());
         cluster.restart(position);
         cluster.await_value(position, "first", "kept");
     }
-
-    let names_the_cause =
-        |error: &String| error.contains("needs an upgrade of all members, and none may run with --hold-version");
+    let (long, short) = (Value::bulk("19.989999999999998"), Value::bulk("19.99"));
     for position in 0..3 {
-        let mut standalone = cluster.standalone_client(position);
-        for line in REDIS_8_REQUESTS {
-            let errors = errors_in_each_form(&mut standalone, line);
-            assert!(errors.iter().all(|it| it.as_ref().is_some_and(names_the_cause)), "{line}: {errors:?}");
-            // A follower may leave the answer to the leader.
-            let errors = errors_in_each_form(&mut cluster.client(position), line);
-            let is_right = |error: &String| names_the_cause(error) || error.starts_with("MOVED");
-            assert!(errors.iter().all(|it| it.as_ref().is_some_and(is_right)), "{line}: {errors:?}");
+        let mut client = cluster.standalone_client(position);
+        for line in ["ONCE old ZINCRBY z 19.99 m", "ONCE old ZINCRBY z 1 m", "ZSCORE z m"] {
+            assert_eq!(client.submit_line(line), long, "{line}");
         }
     }
-    // The options' names are still ordinary values.
-    for line in ["SET k IFNE IFEQ IFDEQ", "XADD x * ACKED DELREF", "XREADGROUP GROUP g CLAIM STREAMS x >"] {
-        assert_eq!(errors_in_each_form(&mut cluster.standalone_client(0), line), [const { None }; 4], "{line}");
-    }
-    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [9; 3]);
+    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [10; 3]);
 
-    let mut clients = [0, 1].map(|position| cluster.standalone_client(position));
     assert!(cluster.terminate(2).success());
-    cluster.spawn(2, &[]);
-    wait_until("the format is upgraded", || (clients[0].submit(&["DELEX", "none"]) == Value::Integer(0)).then_some(()));
-    // The refusals have not used up the tokens.
-    for line in REDIS_8_REQUESTS {
-        for client in [&mut clients[1], &mut cluster.standalone_client(2)] {
-            assert_eq!(errors_in_each_form(client, line).into_iter().flatten().next(), None, "{line}");
-        }
-    }
-    assert_eq!([1, 2].map(|position| cluster.disk_format(position)), [10; 2]);
-
+    cluster.restart(2);
+    (0..3).for_each(|position| cluster.await_latest_format(position));
     // The option has no effect any more.
     assert!(cluster.terminate(0).success());
     cluster.restart_with(0, &["--hold-version"]);
-    assert_eq!(cluster.standalone_client(0).submit(&["DELEX", "none"]), Value::Integer(0));
+    for position in 0..3 {
+        let mut client = cluster.standalone_client(position);
+        assert_eq!(client.submit_line("ONCE old ZINCRBY z 19.99 m"), long);
+        assert_eq!(client.submit_line("ONCE old ZINCRBY z 1 m"), long);
+        assert_eq!(client.submit_line("ZSCORE z m"), short);
+        assert_eq!(client.submit_line("ONCE new SET state paid"), Value::ok());
+        client.submit_line("ONCE new SET state shipped").assert_contains("its first write has run");
+        assert_eq!(client.submit_line("GET state"), Value::bulk("paid"));
+    }
+    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [11; 3]);
     cluster.run_member("verify");
 }
 
@@ -231,6 +188,6 @@ fn the_history_reaches_back_across_the_format_upgrade_and_a_held_server_takes_it
         let held = Cluster::start(1, &["--hold-version"]);
         run_with_input(PROGRAM, &format!("import - --at {}", held.address(0)), &backup, 0);
         assert_eq!(held.submit_with_retries(&["GET", "k"]), Value::bulk(value));
-        assert_eq!(held.disk_format(0), 9);
+        assert_eq!(held.disk_format(0), 10);
     }
 }

@@ -265,7 +265,14 @@ fn in_hours(reply: Json) -> Json {
 fn assert_replies(client: &mut Client, exchanges: &Json) {
     for exchange in list(exchanges) {
         let words: Vec<&str> = list(&exchange[0]).iter().map(text).collect();
-        assert_eq!(in_hours(ask(client, &words)), exchange[1], "{words:?}");
+        let mut replies = [in_hours(ask(client, &words)), exchange[1].clone()];
+        // Those releases wrote the same scores with 17 digits.
+        for reply in replies.iter_mut().filter_map(Json::as_array_mut).filter(|_| words.contains(&"WITHSCORES")) {
+            for score in reply.iter_mut().skip(1).step_by(2) {
+                *score = text(score).parse::<f64>().expect("a score").to_string().into();
+            }
+        }
+        assert_eq!(replies[0], replies[1], "{words:?}");
     }
 }
 
@@ -325,12 +332,12 @@ fn a_cluster_at_log_version_7_answers_as_in_0_11_0() {
 #[test]
 fn what_0_11_0_has_refused_has_no_effect_when_it_is_replayed() {
     let expected: Json = serde_json::from_slice(&unpack("0.11.0/refused.json.xz")).expect("JSON");
-    for (version, options) in [("4", &[][..]), ("8", &[]), ("8", &["--hold-version"])] {
-        let mut cluster = Cluster::from_archive("0.11.0/refused.tar.xz", &[version], options);
+    for version in ["4", "8"] {
+        let mut cluster = Cluster::from_archive("0.11.0/refused.tar.xz", &[version], &[]);
         cluster.submit_with_retries(&["DBSIZE"]);
         assert_replies(&mut cluster.client(0), &expected[version]["reads"]);
 
-        // Unless it is held, the log now has entries of two versions.
+        // The log now has entries of two versions.
         cluster.kill(0);
         cluster.restart(0);
         cluster.submit_with_retries(&["DBSIZE"]);
@@ -364,7 +371,7 @@ fn a_cluster_of_0_5_0_keeps_its_contents() {
     assert_remembers_token(&cluster);
     assert_contents(&cluster, "0.5.0", "cluster");
     cluster.await_latest_format(0);
-    assert_eq!(cluster.disk_format(0), 10);
+    assert_eq!(cluster.disk_format(0), 11);
 }
 
 #[test]
@@ -393,7 +400,7 @@ fn a_single_server_of_0_4_0_grows_with_its_contents() {
     cluster.submit_with_retries(&["SET", "first", "kept"]);
     cluster.grow(&[]);
     assert_contents_of_0_4_0(&cluster);
-    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [10; 2]);
+    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [11; 2]);
     // Now the logs have entries of both versions.
     (0..2).for_each(|position| cluster.kill(position));
     (0..2).for_each(|position| cluster.restart(position));

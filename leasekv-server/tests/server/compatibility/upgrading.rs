@@ -6,10 +6,10 @@ use std::process::Stdio;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use leasekv_server::redis::script::sha1;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::log_versions::REDIS_8_REQUESTS;
 use crate::backup::dump_at::{PROGRAM, command, dump, run_with_input};
 use crate::child;
 use crate::client::{Client, Value, request};
@@ -23,7 +23,7 @@ const IN_2096: u64 = 4_000_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Release {
     Last,
-    /// The last release with `--hold-version`, which keeps a new cluster at log version 8.
+    /// The last release with `--hold-version`, which stays in the config file during a downgrade.
     LastHeld,
     /// The current build with `--hold-version`.
     Held,
@@ -158,30 +158,96 @@ fn lead_in_turn(cluster: &Cluster) {
 
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn a_rolling_upgrade_a_downgrade_and_another_upgrade_lose_nothing() {
-    under_scripts_and_transactions(found([Release::Last; 3]), |cluster| {
-        for release in [Release::Current, Release::Last, Release::Current] {
-            for position in 0..3 {
-                restart_on(cluster, position, release);
-                lead_in_turn(cluster);
-            }
-        }
-    });
-}
-
-#[test]
-#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn a_held_upgrade_a_downgrade_and_the_format_upgrade_lose_nothing() {
-    under_scripts_and_transactions(found([Release::LastHeld; 3]), |cluster| {
+    under_scripts_and_transactions(found([Release::Last; 3]), |cluster| {
         for release in [Release::Held, Release::LastHeld, Release::Current] {
             for position in 0..3 {
-                assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [9; 3]);
+                assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [10; 3]);
                 restart_on(cluster, position, release);
                 lead_in_turn(cluster);
             }
         }
         (0..3).for_each(|position| cluster.await_latest_format(position));
     });
+}
+
+/// The requests of a client's write with this number. All are retries of the first, and have a score as their reply.
+fn attempts(name: &str, number: usize) -> [String; 2] {
+    const ADD: &str = "return(redis.call('ZINCRBY',KEYS[1],0.1,ARGV[1]))";
+    let forms = match name {
+        "commands" => ["ZINCRBY", "zincrby"].map(|command| format!("{command} {name} 0.1")),
+        _ => [format!("EVAL {ADD} 1 {name}"), format!("evalsha {} 1 {name}", sha1(ADD.as_bytes()).to_uppercase())],
+    };
+    forms.map(|form| format!("ONCE {name}{number} {form} {number}"))
+}
+
+/// Sends new writes, and after each one repeats an earlier one, until `is_over` is set. Returns the first replies.
+fn retry_writes(addresses: &Addresses, is_over: &AtomicBool, name: &str) -> Vec<Value> {
+    let (mut connection, mut replies, mut random) = (None, Vec::new(), StdRng::seed_from_u64(1));
+    let mut submit = |line: &str| addresses.submit_with_retries(&mut connection, &Vec::from_iter(line.split(' ')));
+    while !is_over.load(Ordering::Relaxed) {
+        replies.push(submit(&attempts(name, replies.len())[0]));
+        let earlier = random.random_range(0..replies.len());
+        attempts(name, earlier).iter().for_each(|line| assert_eq!(submit(line), replies[earlier], "{line}"));
+    }
+    replies
+}
+
+#[test]
+#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn retries_of_once_get_their_first_reply_through_a_rolling_upgrade_the_switch_and_killed_leaders() {
+    let mut cluster = found([Release::Last; 3]);
+    let (addresses, names) = (cluster.addresses(), ["commands", "scripts"]);
+    let kill_leader = |cluster: &mut Cluster| {
+        let leader = cluster.leader();
+        cluster.kill(leader);
+        cluster.submit_with_retries(&["SET", "killed", &leader.to_string()]);
+        cluster.restart(leader);
+    };
+    let update = |cluster: &mut Cluster| {
+        for position in 0..3 {
+            restart_on(cluster, position, Release::Current);
+            cluster.run_member(&format!("transfer {}", position + 1));
+            kill_leader(cluster);
+            lead_in_turn(cluster);
+        }
+        (0..3).for_each(|position| cluster.await_latest_format(position));
+        kill_leader(cluster);
+    };
+    let is_over = &AtomicBool::new(false);
+    let all_replies = std::thread::scope(|scope| {
+        let clients = names.map(|name| scope.spawn(|| retry_writes(&addresses, is_over, name)));
+        update_and_end(&mut cluster, update, is_over);
+        clients.map(|it| it.join().expect("it works"))
+    });
+
+    for (name, replies) in names.into_iter().zip(all_replies) {
+        let mut kinds = Vec::from_iter(replies.iter().map(Value::text));
+        kinds.dedup();
+        assert_eq!(kinds, ["0.10000000000000001", "0.1"], "{name}: there are writes before and after the switch");
+        let once_each = cluster.submit_with_retries(&["ZCOUNT", name, "0.1", "0.1"]);
+        assert_eq!(once_each, Value::Integer(replies.len() as i64));
+        for position in 0..3 {
+            let mut client = cluster.standalone_client(position);
+            for (numbers, replies) in (0..).step_by(100).zip(replies.chunks(100)) {
+                let lines = (numbers..numbers + replies.len()).map(|number| attempts(name, number)[number % 2].clone());
+                assert_eq!(pipeline(&mut client, &Vec::from_iter(lines)), replies);
+            }
+            // Only a token from after the switch notices other arguments.
+            let [first, last] = [0, replies.len() - 1].map(|number| format!("{}0", attempts(name, number)[0]));
+            assert_eq!(client.submit_line(&first), replies[0]);
+            client.submit_line(&last).assert_contains("its first write has run");
+        }
+    }
+    cluster.run_member("verify");
+}
+
+/// Runs `update`, and then ends the clients, even if it fails. Servers end with the thread that has started them, so the
+/// update runs on the test's own.
+fn update_and_end(cluster: &mut Cluster, update: impl Fn(&mut Cluster), is_over: &AtomicBool) {
+    let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| update(cluster)));
+    is_over.store(true, Ordering::Relaxed);
+    updated.expect("the update works");
 }
 
 /// Overwrites a large value until a single server has made a new snapshot.
@@ -202,12 +268,10 @@ fn cause_snapshot(server: &Cluster) {
 fn a_held_single_server_goes_back_and_forth_and_upgrades_its_format_later() {
     let mut server = Cluster::launch(1, &[STANDALONE, "--hold-version"], None);
     let random = &mut StdRng::seed_from_u64(1);
-    server.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
     // The option stays during the downgrade, as in the manual.
     for (round, release) in (1..).zip([Release::Last, Release::Current, Release::Last, Release::Current]) {
         let scale = Scale { keys: 50, members: 50 };
         let mut lines = Vec::from_iter((0..2_000).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)));
-        lines.extend(REDIS_8_REQUESTS.map(|line| format!("ONCE {} {line}", random.random::<u64>())));
         lines.extend((1..=round).map(|it| format!("ONCE token{it} INCR rounds")));
         let replies = pipeline(&mut server.standalone_client(0), &lines);
         assert_eq!(replies.last(), Some(&Value::Integer(round)));
@@ -217,8 +281,8 @@ fn a_held_single_server_goes_back_and_forth_and_upgrades_its_format_later() {
 
     server.set_options(&[]);
     restart_on(&mut server, 0, Release::Current);
-    let replies = pipeline(&mut server.standalone_client(0), &REDIS_8_REQUESTS.map(str::to_owned));
-    assert!(!replies.iter().any(|it| matches!(it, Value::Error(_))), "{replies:?}");
+    assert_eq!(server.disk_format(0), 11);
+    assert_eq!(server.submit_with_retries(&["ONCE", "token1", "INCR", "rounds"]), Value::Integer(1));
 }
 
 #[test]
@@ -238,7 +302,8 @@ fn a_new_cluster_forms_from_both_releases_with_either_as_its_first_leader() {
         under_scripts_and_transactions(cluster, |cluster| {
             lead_in_turn(cluster);
             // Each release reads what the cluster's first leader has logged.
-            (0..3).for_each(|position| restart_on(cluster, position, releases[(position + 1) % 3]));
+            let swapped = releases.map(|it| if it == Release::Last { Release::Held } else { Release::Last });
+            (0..3).for_each(|position| restart_on(cluster, position, swapped[position]));
             (0..3).for_each(|position| assert_eq!(cluster.disk_format(position), 10));
         });
     }
@@ -274,10 +339,7 @@ fn under_scripts_and_transactions(mut cluster: Cluster, update: impl Fn(&mut Clu
     let (counts, acknowledged) = std::thread::scope(|scope| {
         let scripts = names.map(|name| scope.spawn(move || run_scripts(addresses, is_over, name)));
         let transactions = scope.spawn(|| run_transactions(addresses, is_over));
-        // Servers end with the thread that has started them, so the update runs on this one.
-        let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| update(&mut cluster)));
-        is_over.store(true, Ordering::Relaxed);
-        updated.expect("the update works");
+        update_and_end(&mut cluster, update, is_over);
         let counts = scripts.map(|it| it.join().expect("it works"));
         (counts, transactions.join().expect("it works"))
     });
@@ -308,20 +370,26 @@ fn members_of_both_releases_stay_equal_under_random_commands() {
 
 #[test]
 #[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn members_stay_equal_and_refuse_new_commands_beside_a_held_member_of_the_last_release() {
+fn a_cluster_that_the_last_release_holds_at_version_8_is_not_held_but_switched() {
     let mut cluster = found([Release::LastHeld; 3]);
-    let random = &mut StdRng::seed_from_u64(1);
-    for leader in [0, 1, 0, 2] {
-        restart_on(&mut cluster, 0, Release::Current);
-        cluster.run_member(&format!("transfer {}", leader + 1));
-        cluster.submit_with_retries(&["XGROUP", "CREATE", "x", "g", "0", "MKSTREAM"]);
-        for (position, line) in (0..3).flat_map(|position| REDIS_8_REQUESTS.map(|line| (position, line))) {
-            let lines = [line.to_owned(), format!("ONCE {} {line}", random.random::<u64>())];
-            let replies = pipeline(&mut cluster.standalone_client(position), &lines);
-            assert!(replies.iter().all(|it| matches!(it, Value::Error(_))), "{line}: {replies:?}");
-        }
-        assert_members_stay_equal(&cluster, random, 200);
+    cluster.submit_with_retries(&["SET", "k", "kept"]);
+    assert!(cluster.terminate(0).success());
+    select(&mut cluster, Release::Held);
+    cluster.spawn(0, &[]);
+    assert_eq!(cluster.await_exit(0).code(), Some(2));
+    cluster.await_log(0, "--hold-version cannot keep disk format 9");
+
+    // The step that the refusal names.
+    select(&mut cluster, Release::Last);
+    cluster.restart(0);
+    (1..3).for_each(|position| restart_on(&mut cluster, position, Release::Last));
+    (0..3).for_each(|position| cluster.await_log(position, "contents have version 9 "));
+    // The others now offer version 8, although the log has version 9.
+    for (position, release) in [Release::Held, Release::LastHeld, Release::LastHeld].into_iter().enumerate() {
+        restart_on(&mut cluster, position, release);
     }
+    lead_in_turn(&cluster);
+    assert_eq!(cluster.standalone_client(0).submit_line("DELEX k IFEQ kept"), Value::Integer(1));
 }
 
 /// Sends 100 random commands in each round, and compares the members. Each runs commands such as `SPOP` itself.
@@ -332,6 +400,8 @@ pub(crate) fn assert_members_stay_equal(cluster: &Cluster, random: &mut StdRng, 
         // The first keys become large.
         let scale = if round % 5 == 0 { Scale { keys: 5, members: 600 } } else { Scale { keys: KEYS, members: 50 } };
         let mut lines: Vec<_> = (0..100).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)).collect();
+        // A token stores its reply, and so the text of a score.
+        lines.insert(0, format!("once {} zincrby scores {} m", random.random::<u64>(), random.random::<f64>()));
         lines.insert(80, "multi".to_owned());
         lines.push("exec".to_owned());
         pipeline(&mut clients[round % 2], &lines);

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, STANDALONE};
 fn assert_quiet(cluster: &Cluster, positions: Range<usize>) {
     for position in positions.clone() {
         cluster.await_log(position, "] ready: ");
-        cluster.await_log(position, "contents have version 9");
+        cluster.await_log(position, "contents have version 10");
     }
     positions.for_each(|position| assert_no_warning(cluster, position));
 }

@@ -78,7 +78,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
     assert_eq!(cluster.submit_with_retries(&["EXISTS", "big1"]), Value::Integer(0));
     assert!(!cluster.log(0)[log.len()..].contains("--skip-entry"));
     assert!(log_files(copy) == original);
-    assert_eq!(cluster.disk_format(0), 10);
+    assert_eq!(cluster.disk_format(0), 11);
 }
 
 #[test]

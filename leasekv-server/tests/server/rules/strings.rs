@@ -48,23 +48,3 @@ fn counters_and_sessions_outlast_a_restart() {
     caller.expect(PLAIN, "MGET a b c", "*3 $3 1.1 $-1 $1 3");
     caller.expect(PLAIN, "EXPIRETIME a", ":4102444800");
 }
-
-#[test]
-fn a_held_cluster_refuses_the_commands_and_options_and_names_the_cause() {
-    on_each_route(2, &["--hold-version"], |_, caller| {
-        caller.expect(PLAIN, "SET k 1", "+OK");
-        for way in WRITES {
-            for line in ["DELEX k", "INCREX k", "MSETEX 1 k 2"] {
-                caller.expect_error(way, line, "ERR", "needs an upgrade of all members");
-            }
-            for options in
-                ["IFNE 2", &format!("IFDEQ {DIGEST}"), "IFDNE 0000000000000000", "IFEQ 1 XX", "IFEQ 1 IFEQ 1"]
-            {
-                let cause = "syntax error: an option of 'set' needs an upgrade of all members";
-                caller.expect_error(way, &format!("SET k 2 {options}"), "ERR", cause);
-            }
-        }
-        READS.iter().for_each(|way| caller.expect_error(way, "DIGEST k", "ERR", "needs an upgrade of all members"));
-        caller.expect(PLAIN, "GET k", "$1 1");
-    });
-}

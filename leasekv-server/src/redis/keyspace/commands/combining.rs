@@ -275,7 +275,7 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Co
 pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> CommandResult {
     let all = SetOperation::parse(items, operation, Purpose::List, args)?;
     let (with_scores, result) = (all.with_scores, all.sorted_set(reply)?);
-    Selection { ranks: 0..result.len(), is_reversed: false, with_scores }.write(&result, reply)
+    Selection { ranks: 0..result.len(), is_reversed: false, with_scores }.write(&result, items.clock.digits(), reply)
 }
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.

@@ -7,6 +7,7 @@ use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::items::Items;
+use crate::redis::number::Digits;
 use crate::redis::reply::Reply;
 use crate::redis::types::{ByCursor, Fields, Hash, Slot};
 
@@ -36,7 +37,7 @@ impl TableBacked for Hash {
         fields.sort_unstable_by_key(|field| field.number);
     }
 
-    fn write(field: Slot, _: bool, reply: &mut Reply) {
+    fn write(field: Slot, _: bool, _: Digits, reply: &mut Reply) {
         reply.bulk(field.value);
     }
 

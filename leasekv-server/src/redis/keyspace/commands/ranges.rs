@@ -7,7 +7,7 @@ use super::{Order, sorted_sets};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{CommandResult, check_removal, write_each};
 use crate::redis::keyspace::storage::items::Items;
-use crate::redis::number::float;
+use crate::redis::number::{Digits, float};
 use crate::redis::reply::Reply;
 use crate::redis::types::{Elements, Slot, SortedSet};
 
@@ -175,7 +175,7 @@ impl Selection {
         Ok(Selection { ranks, is_reversed, with_scores })
     }
 
-    pub(super) fn write(self, set: &SortedSet, reply: &mut Reply) -> CommandResult {
+    pub(super) fn write(self, set: &SortedSet, digits: Digits, reply: &mut Reply) -> CommandResult {
         let members = set.range(self.ranks.clone()).reversed_if(self.is_reversed);
         if !self.with_scores {
             reply.array(self.ranks.len());
@@ -184,7 +184,7 @@ impl Selection {
         reply.pairs(self.ranks.len());
         write_each(members, reply, |member, reply| {
             reply.pair();
-            sorted_sets::write(member, reply);
+            sorted_sets::write(member, digits, reply);
         })
     }
 }
@@ -196,7 +196,7 @@ pub(crate) fn selected_len(items: &Items, args: &[&[u8]], form: Form) -> Option<
 
 /// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
 pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: Form) -> CommandResult {
-    Selection::parse(items, form, &args[1..])?.write(&*items.collection_or_empty(args[1])?, reply)
+    Selection::parse(items, form, &args[1..])?.write(&*items.collection_or_empty(args[1])?, items.clock.digits(), reply)
 }
 
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {

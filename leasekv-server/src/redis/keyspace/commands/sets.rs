@@ -5,7 +5,7 @@ use super::tables::{self, TableBacked};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{CommandResult, check_removal, push_checked, write_each};
 use crate::redis::keyspace::storage::items::Items;
-use crate::redis::number::integer;
+use crate::redis::number::{Digits, integer};
 use crate::redis::reply::Reply;
 use crate::redis::types::{ByCursor, Members, Name, Set, Slot, Text};
 
@@ -34,7 +34,7 @@ impl TableBacked for Set {
         members.sort_by_cached_key(|member| integer(member.name));
     }
 
-    fn write(_: Slot, _: bool, _: &mut Reply) {}
+    fn write(_: Slot, _: bool, _: Digits, _: &mut Reply) {}
 }
 
 pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {

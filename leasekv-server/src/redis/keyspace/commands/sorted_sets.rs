@@ -10,7 +10,7 @@ use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{CommandResult, check_removal, write_each};
 use crate::redis::keyspace::storage::items::Items;
-use crate::redis::number::{float, with_float_text};
+use crate::redis::number::{Digits, float};
 use crate::redis::reply::Reply;
 use crate::redis::types::{ByCursor, Elements, Scores, Slot, SortedSet};
 
@@ -40,22 +40,22 @@ impl TableBacked for SortedSet {
         members.sort_by(|a, b| (a.score(), a.name).partial_cmp(&(b.score(), b.name)).unwrap_or(Ordering::Equal));
     }
 
-    fn write(member: Slot, as_text: bool, reply: &mut Reply) {
+    fn write(member: Slot, as_text: bool, digits: Digits, reply: &mut Reply) {
         match as_text {
-            true => with_float_text(member.score(), |text| reply.bulk(text)),
-            false => write_score(member.score(), reply),
+            true => digits.with_text(member.score(), |text| reply.bulk(text)),
+            false => write_score(member.score(), digits, reply),
         }
     }
 }
 
-fn write_score(score: f64, reply: &mut Reply) {
-    with_float_text(score, |text| reply.double(text));
+fn write_score(score: f64, digits: Digits, reply: &mut Reply) {
+    digits.with_text(score, |text| reply.double(text));
 }
 
 /// Appends one element of a sorted set to the reply: its name, then its score.
-pub(super) fn write(member: Slot, reply: &mut Reply) {
+pub(super) fn write(member: Slot, digits: Digits, reply: &mut Reply) {
     reply.bulk(member.name);
-    write_score(member.score(), reply);
+    write_score(member.score(), digits, reply);
 }
 
 pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
@@ -104,7 +104,7 @@ fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -
     })?;
     require(!last.is_some_and(f64::is_nan), "ERR resulting score is not a number (NaN)")?;
     match (incr, last) {
-        (true, Some(score)) => write_score(score, reply),
+        (true, Some(score)) => write_score(score, items.clock.digits(), reply),
         (true, None) => reply.null(),
         (false, _) => reply.count(if ch { changed } else { added }),
     }
@@ -134,7 +134,7 @@ pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Ord
         (Some(rank), Some(Some(score))) => {
             reply.array(2);
             reply.count(rank);
-            write_score(score, reply);
+            write_score(score, items.clock.digits(), reply);
         }
         (Some(rank), _) => reply.count(rank),
         (None, Some(_)) => reply.null_array(),
@@ -154,12 +154,13 @@ fn pop_members(
     before: fn(&mut Reply),
 ) -> CommandResult {
     check_removal(items, key, count, reply)?;
+    let digits = items.clock.digits();
     items.edit(key, if is_max { "zpopmax" } else { "zpopmin" }, |set: &mut SortedSet| {
         let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
         write_each(set.range(ranks.clone()).reversed_if(is_max), reply, |member, reply| {
             before(reply);
-            write(member, reply);
+            write(member, digits, reply);
         })?;
         set.remove_ranks(ranks.clone());
         Ok(ranks.len())

@@ -134,12 +134,6 @@ fn options<'a>(words: &[&'a [u8]], version: LogVersion) -> Result<Options<'a>, E
     Ok(options)
 }
 
-/// Whether the options of a SET are valid only from log version 9 on.
-pub(crate) fn has_option_of_8(args: &[&[u8]]) -> bool {
-    let is_valid = |version| options(args.get(3..).unwrap_or_default(), version).is_ok();
-    !is_valid(LogVersion::OLDEST_SERVED) && is_valid(LogVersion::REDIS_8)
-}
-
 pub(in crate::redis) fn no_op_of_set(args: &[&[u8]]) -> NoOp {
     no_op_of(&args[3..])
 }

@@ -8,6 +8,7 @@ use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{CommandResult, collect_checked, write_each};
 use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
+use crate::redis::number::Digits;
 use crate::redis::reply::Reply;
 use crate::redis::types::{ByCursor, CollectionType, Format, Slot, cursor};
 
@@ -40,7 +41,7 @@ pub(crate) trait TableBacked: CollectionType {
     fn sort(members: &mut [Slot]);
 
     /// Writes a member's value. With `as_text`, it is written as a bulk string even in RESP3.
-    fn write(member: Slot, as_text: bool, reply: &mut Reply);
+    fn write(member: Slot, as_text: bool, digits: Digits, reply: &mut Reply);
 
     /// The number of members that have not expired at `now_ms`. Only fields of hashes expire.
     fn living_len(&self, _now_ms: u64) -> usize {
@@ -96,7 +97,7 @@ pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Rep
 pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let all = items.collection_or_empty::<T>(args[1])?;
     write_each(&args[2..], reply, |name, reply| match all.living(name, items.clock.ms) {
-        Some(value) => T::write(value, false, reply),
+        Some(value) => T::write(value, false, items.clock.digits(), reply),
         None => reply.null(),
     })
 }
@@ -128,13 +129,15 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
         found.retain(|slot| !all.has_expired(slot.name, items.clock.ms));
     }
     let found = matching(scan.pattern, found, |slot| slot.name, reply)?;
+    // Redis 7.4 has kept the 17 digits for the scan of a sorted set that is not compact.
+    let digits = if is_one_page { items.clock.digits() } else { Digits::Seventeen };
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
     reply.array(found.len() * (1 + usize::from(T::WITH_VALUES.is_some() && scan.wants_values)));
     write_each(found, reply, |slot, reply| {
         reply.bulk(slot.name);
         if scan.wants_values {
-            T::write(slot, true, reply);
+            T::write(slot, true, digits, reply);
         }
     })
 }
@@ -222,7 +225,7 @@ pub(crate) fn random<T: TableBacked>(
         true => {
             reply.pair();
             reply.bulk(slot.name);
-            T::write(slot, false, reply);
+            T::write(slot, false, items.clock.digits(), reply);
         }
         false => reply.bulk(slot.name),
     })

@@ -1,8 +1,8 @@
 //! The commands and options of Redis 8.2 to 8.8 for streams. The replies are those of Redis 8.8.
 
 use super::{ask, play};
+use crate::redis::Protocol;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::{LogVersion, Protocol};
 
 /// The group `g` has delivered the entries 1 to 3 to `ann`, and `h` the first to `bob`.
 const QUEUE: &str = "
@@ -148,7 +148,7 @@ fn entries_that_a_group_reads_again_are_claimed_after_earlier_deliveries() {
 fn before_log_version_9_the_options_keep_their_errors() {
     let mut keyspace = Keyspace::new(1);
     let mut clock = keyspace.clock();
-    clock.upgrade_to(LogVersion::OLDEST_SERVED.number());
+    clock.upgrade_to(8);
     keyspace.set_clock(clock);
     ask(&mut keyspace, Protocol::Resp2, "xgroup create s g 0 mkstream");
     let (invalid_id, syntax) = ("-ERR Invalid stream ID specified as stream command argument", "-ERR syntax error");
@@ -163,7 +163,4 @@ fn before_log_version_9_the_options_keep_their_errors() {
     ] {
         assert_eq!(ask(&mut keyspace, Protocol::Resp2, request), error, "{request}");
     }
-    // The leader refuses a script's command before it reaches the log, so this error may name the cause.
-    let refusal = ask(&mut keyspace, Protocol::Resp2, "lua return redis.pcall('xadd', 's', 'acked', 1, 'f', 'v')");
-    assert!(refusal.starts_with("-ERR syntax error: an option of 'xadd' needs an upgrade"), "{refusal}");
 }

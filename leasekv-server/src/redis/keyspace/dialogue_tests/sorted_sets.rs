@@ -48,11 +48,11 @@ fn zadd_obeys_its_conditions() {
 }
 
 #[test]
-fn scores_have_17_digits() {
+fn scores_have_the_text_of_redis_7_4() {
     play(
         "
         zadd z 0.1 a 1e18 b -inf c 1e-5 d 123456789012345 e -2.5e0 f 1e17 g 9007199254740993 h → :8 ⚑ zadd z
-        zrange z 0 -1 withscores → [c -inf f -2.5 d 1.0000000000000001e-05 a 0.10000000000000001 e 123456789012345 h 9007199254740992 g 1e+17 b 1e+18]
+        zrange z 0 -1 withscores → [c -inf f -2.5 d 0.00001 a 0.1 e 123456789012345 h 9007199254740992 g 100000000000000000 b 1000000000000000000]
         ",
     );
 }

@@ -176,8 +176,8 @@ impl Keyspace {
         reply: &mut Reply,
     ) -> Result<(), GiveUp> {
         let (database, args) = split_prefix(args);
-        let is_valid = spec.check_arity(args).and_then(|()| spec.check_version(args, self.clock().log_version()));
-        let program = is_valid.and_then(|()| self.program_named(spec, args[1])).map_err(|_| GiveUp::Unsuitable)?;
+        spec.check_arity(args).map_err(|_| GiveUp::Unsuitable)?;
+        let program = self.program_named(spec, args[1]).map_err(|_| GiveUp::Unsuitable)?;
         let is_readonly = spec.kind == Kind::Read;
         // The first `EVAL` of a script stores it.
         if !is_readonly && !matches!(program, Program::Known(_)) {

@@ -57,8 +57,7 @@ impl Keyspace {
 
     pub(super) fn write_as_logged(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
-            // A script may call a command that is newer than the cluster's log format. Reject the call, because some
-            // members may still run a release without that command.
+            // A script in an old entry may call a command that the entry's log version lacks.
             _ if spec.needs_types_version() && !spec.exists_in(self.clock().log_version()) => {
                 reply.error(&spec.too_new_error())
             }
@@ -246,7 +245,6 @@ impl Keyspace {
         let items = self.replicated.databases.get(database);
         let command = |reply: &mut Reply| {
             spec.check_arity(args)?;
-            spec.check_version(args, self.clock().log_version())?;
             let spec = if spec.op == Op::Container { look_up(args)? } else { spec };
             let missed = items.activity.missed.get();
             let result = match spec.handler {

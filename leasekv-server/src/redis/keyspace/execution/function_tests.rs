@@ -122,16 +122,15 @@ fn only_changes_are_logged() {
 }
 
 #[test]
-fn before_the_switch_nothing_is_logged() {
+fn a_function_in_once_is_refused_in_an_entry_of_log_version_5() {
     let (mut keyspace, text) = (Keyspace::new(1), library("f", "return 1").replace(' ', "\t"));
     let mut clock = keyspace.clock();
     clock.upgrade_to(OUTCOME_VERSION);
     keyspace.set_clock(clock);
-    let (load, once) = (format!("function load {text}"), format!("once t function load {text}"));
-    for line in [&load, &once, "function delete f", "function list", "fcall f 0", "fcall_ro f 0", "once t fcall f 0"] {
+    for line in [&format!("once t function load {text}"), "once t fcall f 0"] {
         assert!(run(&mut keyspace, line).contains("needs an upgrade"), "{line}");
-        assert_eq!(logged(&mut keyspace, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>()), b"");
     }
+    keyspace.set_clock(clock);
     // An earlier release logs this, and counts it as a write. Later random choices depend on that count.
     let args: [&[u8]; 5] = [b"once", b"t", b"fcall", b"f", b"0"];
     keyspace.write(spec_of(&args), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));

@@ -114,7 +114,6 @@ impl Keyspace {
     ) -> Result<(), GiveUp> {
         let cause = self.cause_of_no_op(spec, prefixed, now_ms).ok_or(GiveUp::Change)?;
         let (database, args) = split_prefix(prefixed);
-        spec.check_version(args, self.clock().log_version()).map_err(|_| GiveUp::Unsuitable)?;
         let mut kept = self.local.scratch.lock().unwrap_or_else(PoisonError::into_inner);
         let scratch = kept.get_or_insert_with(|| Box::new(Keyspace::new(self.seed())));
         scratch.replicated.databases.all_mut().for_each(|items| items.clock = self.clock());

@@ -1,13 +1,16 @@
 //! `ONCE token command …`: runs a write, unless a write with the same token has run.
 
+use std::borrow::Cow;
+
 use super::dispatch::run_or_reply_error;
 use super::scripts::NO_SCRIPT;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::limits::{CommandResult, MAX_TOKEN_BYTES};
-use crate::redis::keyspace::storage::tokens::{Fingerprint, FirstRequest};
+use crate::redis::keyspace::storage::tokens::{Coverage, Fingerprint, FirstRequest};
 use crate::redis::op::Op;
 use crate::redis::reply::{Protocol, Reply};
+use crate::redis::script;
 use crate::redis::table::{Kind, Spec, look_up};
 
 /// With each new token, up to this many old ones are forgotten, so that cleanup keeps pace with the writes.
@@ -27,6 +30,23 @@ pub(super) struct Once<'a> {
     pub(super) fingerprint: Option<Fingerprint>,
 }
 
+/// The fingerprint from log version 10 on. `args` must fit the command's arity.
+fn fingerprint_of_arguments(database: usize, spec: &Spec, args: &[&[u8]]) -> Fingerprint {
+    // Clients and followers replace `EVALSHA` by `EVAL` whenever they need to, so the SHA-1 stands for both.
+    let (command, rest) = match spec.op {
+        Op::Eval => (format!("eval {}", script::sha1(args[1])).into(), &args[2..]),
+        Op::Evalsha => (format!("eval {}", script::lower_case(args[1])).into(), &args[2..]),
+        _ => (Cow::from(spec.name), &args[1 + usize::from(spec.is_subcommand())..]),
+    };
+    Fingerprint::new(Coverage::Arguments, database, &command, rest.iter().copied())
+}
+
+/// The fingerprint of log version 9.
+fn fingerprint_of_keys(database: usize, spec: &Spec, args: &[&[u8]]) -> Fingerprint {
+    let command = if spec.op == Op::Evalsha { "eval" } else { spec.name };
+    Fingerprint::new(Coverage::Keys, database, command, spec.keys(args))
+}
+
 impl Keyspace {
     /// Checks a `ONCE` request, and returns it if its command must run. If it is a retry, repeats the first reply instead.
     pub(super) fn begin_once<'a>(
@@ -39,7 +59,9 @@ impl Keyspace {
         let Some(FirstRequest { fingerprint, reply: first_reply }) = self.replicated.tokens.find(once.token) else {
             return Ok(Some(once));
         };
-        if fingerprint.is_some() && fingerprint != once.fingerprint {
+        // A token does not say in which log version it was stored. One of version 9 has a hash of only the keys.
+        let of_keys = || fingerprint_of_keys(database, once.spec, once.args);
+        if fingerprint.is_some_and(|first| Some(first) != once.fingerprint && first != of_keys()) {
             return Err(REUSED);
         }
         reply.replay(first_reply.ok_or(REPLY_GONE)?);
@@ -57,17 +79,17 @@ impl Keyspace {
             return Err(Error::new(format!("ERR the token has more than {MAX_TOKEN_BYTES} bytes")));
         }
         let (spec, version) = (look_up(args)?, self.clock().log_version());
-        // Reject a command that is newer than the cluster's log format. Some members may still run a release without
-        // that command, and their data would diverge from ours.
+        // An earlier release may have logged a command that it does not know.
         if !spec.exists_in(version) {
             return Err(spec.too_new_error());
         }
         if spec.kind != Kind::Write || spec.op == Op::Once {
             return Err(Error::new(format!("ERR ONCE runs writes, and '{}' is none", spec.name)));
         }
-        // Clients and followers replace `EVALSHA` by `EVAL` whenever they need to.
-        let command = if spec.op == Op::Evalsha { "eval" } else { spec.name };
-        let fingerprint = version.has_lasting_tokens().then(|| Fingerprint::new(database, command, spec.keys(args)));
+        let fingerprint = match version.has_whole_fingerprints() {
+            true => Some(fingerprint_of_arguments(database, spec, args)),
+            false => version.has_lasting_tokens().then(|| fingerprint_of_keys(database, spec, args)),
+        };
         Ok(Once { token, spec, args, fingerprint })
     }
 

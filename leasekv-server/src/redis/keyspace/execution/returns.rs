@@ -43,7 +43,7 @@ use crate::redis::keyspace::limits::MAX_VALUE_BYTES;
 use crate::redis::keyspace::storage::clock::{Clock, LATEST_VERSION};
 use crate::redis::keyspace::storage::items::{Activity, Items};
 use crate::redis::marks::{Mark, Ticket};
-use crate::redis::number::{integer, with_float_text};
+use crate::redis::number::{Digits, integer};
 use crate::redis::op::Op;
 use crate::redis::packed::{pack, packed_len};
 use crate::redis::reply::{Protocol, Reply};
@@ -124,7 +124,7 @@ fn list_push<'a>(key: &'a [u8], list: &'a List, positions: Range<usize>, is_at_e
 fn with_zadd<R>(key: &[u8], set: &SortedSet, ranks: Range<usize>, take: impl FnOnce(&[&[u8]]) -> R) -> R {
     let members = Vec::from_iter(set.range(ranks).map(|member| {
         let mut score = Vec::new();
-        with_float_text(member.score(), |text| score.extend_from_slice(text));
+        Digits::Shortest.with_text(member.score(), |text| score.extend_from_slice(text));
         (score, member.name)
     }));
     let pairs = members.iter().flat_map(|(score, name)| [&score[..], name]);

@@ -96,7 +96,7 @@ impl Keyspace {
 struct Usage {
     /// The memory of all keys before the request.
     key_bytes_before: usize,
-    /// [`Keyspace::key_memory`] before the request.
+    /// [`Keyspace::key_footprint`] before the request.
     memory_before: usize,
     /// [`Keyspace::token_memory`] before the request. Its own tokens must not make it fail.
     token_memory: usize,
@@ -306,7 +306,7 @@ impl Trial<'_> {
         }
         self.usage = Usage {
             key_bytes_before: self.keyspace.key_bytes(),
-            memory_before: self.keyspace.key_memory(),
+            memory_before: self.keyspace.key_footprint(),
             token_memory: self.keyspace.token_memory(),
             token_bytes_before: self.keyspace.replicated.tokens.bytes(),
             bytes_before: self.keyspace.bytes(),
@@ -388,7 +388,7 @@ impl Trial<'_> {
 
     /// Decides whether there is memory to keep the changes of the request that has just run, and logs `logged` bytes.
     fn lacking_memory(&self, logged: usize) -> Option<Limit> {
-        let (usage, limits, used) = (self.usage, &self.keyspace.local.limits, self.keyspace.key_memory());
+        let (usage, limits, used) = (self.usage, &self.keyspace.local.limits, self.keyspace.key_footprint());
         let added = used.saturating_sub(usage.memory_before);
         // Emptying a full queue takes a little memory first: to move a job, or to note its delivery.
         let may_exceed = !usage.has_added || usage.has_freed && added <= MOVING_BYTES;
@@ -420,12 +420,6 @@ impl Trial<'_> {
     /// Runs a request, or a command in a transaction or a script.
     fn run(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
         let (database, args) = split_prefix(prefixed);
-        // A transaction must first end its watches.
-        if spec.op != Op::Exec
-            && let Err(error) = spec.check_version(args, self.keyspace.clock().log_version())
-        {
-            return reply.error(&error);
-        }
         self.is_deferred |= self.follows_writes && (spec.is_flush() || spec.op == Op::FunctionFlush);
         let command = |reply: &mut Reply| match spec.op {
             Op::Eval | Op::Evalsha | Op::Fcall => self.eval(database, spec, args, reply),
@@ -534,7 +528,6 @@ impl Trial<'_> {
             reply.null_array();
             return Ok(());
         }
-        spec.check_version(args, self.keyspace.clock().log_version())?;
         let statistics = self.keyspace.local.statistics.clone();
         transactions::run(args, &statistics, reply, |spec, args, reply| self.run(spec, args, reply))
     }

@@ -4,6 +4,7 @@
 //! reading is also called the *log's time*.
 
 use crate::redis::LogVersion;
+use crate::redis::number::Digits;
 
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
@@ -49,6 +50,11 @@ impl Clock {
 
     pub(crate) fn log_version(&self) -> LogVersion {
         LogVersion::new(self.version)
+    }
+
+    /// How scores are written in this log version.
+    pub(in crate::redis) fn digits(&self) -> Digits {
+        Digits::of(self.log_version())
     }
 
     /// The random ID that the cluster has logged with its switch to version 5.

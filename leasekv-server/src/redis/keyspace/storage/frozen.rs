@@ -405,7 +405,7 @@ mod tests {
         pack(&[b"t", &[1; 8], &[0; 8], &later.to_le_bytes(), b"more"], &mut item);
         let refused = Keyspace::new(0).load_chunk(&item);
         let refused = refused.expect_err("a later version");
-        assert!(refused.starts_with("the data has log version 10,"), "{refused}");
+        assert!(refused.starts_with("the data has log version 11,"), "{refused}");
     }
 
     #[test]

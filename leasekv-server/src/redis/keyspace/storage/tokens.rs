@@ -22,7 +22,7 @@ use crate::trie::{self, Trie};
 
 /// A token is remembered for at least this long, on the log's clock.
 const LIFETIME_MS: u64 = 5 * 60 * 1_000;
-/// The maximum number of recent tokens. It is never lowered below log version 9, where a write would then run twice.
+/// The maximum number of recent tokens.
 const MAX_RECENT: Budget = Budget { usual: 65_536, least: 1 };
 /// The memory limit for recent tokens and their replies, in bytes. The newest token is recent even if it exceeds the limit.
 const MAX_RECENT_BYTES: usize = 16 * 1024 * 1024;
@@ -46,18 +46,29 @@ pub(in crate::redis::keyspace) fn storable(reply: &[u8]) -> &[u8] {
     }
 }
 
-/// A hash of a request's database, command and keys. Logs and snapshots store it, so its calculation must never change.
+/// A hash of a request, which tells a retry from another write with the same token. Two writes have the same hash with a
+/// probability of about 2⁻³². Logs and snapshots store it, so its calculation must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::redis::keyspace) struct Fingerprint(NonZeroU32);
 
+/// Which words of a request a [`Fingerprint`] covers, besides its database and its command. The number is a key of the hash.
+/// Otherwise `LPOP list` with all its arguments would equal `LPOP list 2` with only its keys.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::redis::keyspace) enum Coverage {
+    /// In log version 9.
+    Keys = 0,
+    Arguments = 1,
+}
+
 impl Fingerprint {
-    pub(in crate::redis::keyspace) fn new<'k>(
+    pub(in crate::redis::keyspace) fn new<'w>(
+        coverage: Coverage,
         database: usize,
-        command: &'k str,
-        keys: impl Iterator<Item = &'k [u8]>,
+        command: &'w str,
+        words: impl Iterator<Item = &'w [u8]>,
     ) -> Fingerprint {
-        let mut hasher = sip::SipHasher13::new_with_keys(database as u64, 0);
-        for word in std::iter::once(command.as_bytes()).chain(keys) {
+        let mut hasher = sip::SipHasher13::new_with_keys(database as u64, coverage as u64);
+        for word in std::iter::once(command.as_bytes()).chain(words) {
             hasher.write(&(word.len() as u64).to_le_bytes());
             hasher.write(word);
         }
@@ -287,18 +298,16 @@ impl Tokens {
         clock: Clock,
     ) {
         self.push_recent(token, clock.ms, fingerprint, storable(reply));
-        let is_lasting = clock.log_version().has_lasting_tokens();
-        let max_count = if is_lasting { MAX_RECENT.get() } else { MAX_RECENT.usual } as u64;
         let mut bounds = self.list.bounds;
         let mut recent = self.list.from(&self.list.recent, bounds.first_recent);
         while let count @ 2.. = bounds.end - bounds.first_recent
-            && (count > max_count || bounds.recent_bytes > MAX_RECENT_BYTES)
+            && (count > MAX_RECENT.get() as u64 || bounds.recent_bytes > MAX_RECENT_BYTES)
             && let Some(oldest) = recent.next()
         {
             bounds.recent_bytes -= oldest.bytes();
             bounds.first_recent += 1;
         }
-        if !is_lasting {
+        if !clock.log_version().has_lasting_tokens() {
             bounds.first = bounds.first_recent;
         }
         self.list.bounds = bounds;

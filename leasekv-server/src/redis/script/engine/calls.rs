@@ -12,7 +12,7 @@ use crate::redis::reply::Reply;
 use crate::redis::script::commands::{NO_ARGUMENTS, WRONG_ARGUMENT};
 use crate::redis::script::error::ScriptError;
 use crate::redis::script::host::Account;
-use crate::redis::script::shortest;
+use crate::redis::shortest;
 use crate::redis::table::Spec;
 
 /// The largest buffer for replies that is kept for the next command.

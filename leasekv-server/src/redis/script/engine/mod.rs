@@ -156,7 +156,7 @@ impl Engine {
             stack.push_registered(&self.handler);
             stack.call(2, 2)?;
             if let Item::Boolean(true) = stack.peek(1) {
-                return Ok(Ok(write_result(stack, host.protocol.get(), reply)?));
+                return Ok(Ok(write_result(stack, host, reply)?));
             }
             // The handler has not run if the stack had no room for it.
             Ok(Err(context.failure.take().unwrap_or_else(|| Uncaught { error: stack.error(), line: None })))

@@ -6,13 +6,13 @@ use super::meter::Meter;
 use super::stack::{Item, Stack, Table};
 use crate::redis::LogVersion;
 use crate::redis::errors::Error;
-use crate::redis::number::integer;
+use crate::redis::number::{Digits, integer};
 use crate::redis::reply::{Protocol, Reply};
+use crate::redis::script::Words;
 use crate::redis::script::arguments::truncated;
 use crate::redis::script::error::ScriptError;
 use crate::redis::script::host::{Account, Host};
 use crate::redis::script::replies::until_nul;
-use crate::redis::script::{Words, format};
 
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 500;
@@ -130,16 +130,18 @@ pub(super) fn push_reply(stack: &mut Stack<'_>, bytes: &mut &[u8], host: &Host) 
     Ok(())
 }
 
-/// Writes the value on top of the stack as the reply of a script, which has chosen `protocol` for its commands.
-pub(super) fn write_result(stack: &Stack<'_>, protocol: Protocol, reply: &mut Reply<'_>) -> Result {
-    let start = reply.position();
-    Writer { reply, meter: stack.meter(), protocol, start, depth: 0 }.write(stack.peek(0))
+/// Writes the value on top of the stack as the reply of a script.
+pub(super) fn write_result(stack: &Stack<'_>, host: &Host, reply: &mut Reply<'_>) -> Result {
+    let (start, digits) = (reply.position(), Digits::of(LogVersion::new(host.version())));
+    Writer { reply, meter: stack.meter(), protocol: host.protocol.get(), digits, start, depth: 0 }.write(stack.peek(0))
 }
 
 struct Writer<'a, 'b> {
     reply: &'a mut Reply<'b>,
     meter: &'a Meter,
+    /// The protocol that the script has chosen for its commands.
     protocol: Protocol,
+    digits: Digits,
     /// Where the result begins in `reply`.
     start: usize,
     depth: usize,
@@ -204,7 +206,7 @@ impl Writer<'_, '_> {
                 }
                 self.reply.status(&status);
             }
-            (Item::Number(double), "double") => self.reply.double(&format::general(double, 17)),
+            (Item::Number(double), "double") => self.digits.with_text(double, |text| self.reply.double(text)),
             (Item::Table(table), "map" | "set") => self.map_or_set(table, name == "map")?,
             (Item::String(number), "big_number") => self.reply.big_number(Error::new(number).text()),
             (Item::Table(parts), "verbatim_string") => {

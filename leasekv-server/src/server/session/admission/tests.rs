@@ -11,7 +11,6 @@ const BUFFER_BYTES: usize = 1_000_000;
 const IDLE: Load = Load { own_bytes: 0, others_bytes: 0, stuck_since: None, has_paused_reads: false };
 /// Other clients use all memory for replies.
 const FULL: Load = Load { others_bytes: BUFFER_BYTES, ..IDLE };
-const TOO_NEW: Error = Error::constant("ERR too new");
 
 /// By default a healthy follower. It has ten clients.
 #[derive(Default)]
@@ -26,8 +25,6 @@ struct Server {
     ceiling_bytes: Option<usize>,
     lacks_memory: bool,
     reply_bytes: usize,
-    /// `None` lets each request run.
-    verdict: Option<fn() -> Verdict>,
 }
 
 impl Facts for Server {
@@ -81,10 +78,6 @@ impl Facts for Server {
 
     fn reply_bytes(&self, _: &Spec, _: &[&[u8]]) -> usize {
         self.reply_bytes
-    }
-
-    fn verdict(&self, _: &Client, _: &Spec, _: &[&[u8]], _: bool) -> Verdict {
-        self.verdict.map_or(Verdict::Run, |verdict| verdict())
     }
 }
 
@@ -249,15 +242,6 @@ fn the_standalone_port_catches_up_before_a_subscription_or_a_write_behind_many_r
     assert_eq!(outcome(&standalone, "set a 1", &follower), "CatchUp");
     assert_eq!(outcome(&standalone, "set a 1", &leader), "Run");
     assert_eq!(outcome(&standalone, "get a", &follower), "Run");
-}
-
-#[test]
-fn the_log_version_holds_or_refuses_a_newer_command() {
-    let with = |verdict, is_cut_off| Server { verdict: Some(verdict), is_cut_off, ..Server::default() };
-    let outcome_at = |server| outcome(&client(|_| {}), "httl h fields 1 f", &server);
-    assert_eq!(outcome_at(with(|| Verdict::Refuse(TOO_NEW), false)), "Invalid ERR");
-    assert_eq!(outcome_at(with(|| Verdict::CatchUp(TOO_NEW), false)), "CatchUp");
-    assert_eq!(outcome_at(with(|| Verdict::CatchUp(TOO_NEW), true)), "Invalid ERR");
 }
 
 #[test]

@@ -112,13 +112,12 @@ impl Transaction {
         Ok((spec, args))
     }
 
-    /// The request for a [short transaction](crate::redis::transaction), if this is one that writes, and the log of
-    /// `keyspace` can hold it. The client must have no watches.
+    /// The request for a [short transaction](crate::redis::transaction), if this is one that writes, and the limits
+    /// of `keyspace` allow it. The client must have no watches.
     pub(crate) fn short_request(&self, keyspace: &Keyspace) -> Option<(&'static Spec, Args<'_>)> {
         let is_short = !(self.needs_trial || self.is_aborted)
             && self.needs_entry
-            && self.packed.len() + self.padding_bytes <= MAX_SHORT_BYTES.min(keyspace.limits().outcome_bytes)
-            && SHORT_EXEC.exists_in(keyspace.clock().log_version());
+            && self.packed.len() + self.padding_bytes <= MAX_SHORT_BYTES.min(keyspace.limits().outcome_bytes);
         is_short.then(|| (&SHORT_EXEC, Args::from([SHORT_EXEC.name.as_bytes(), &self.packed])))
     }
 

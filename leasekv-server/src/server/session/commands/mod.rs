@@ -5,7 +5,6 @@
 //! | --- | --- |
 //! | `caller` | the client that has sent a command |
 //! | [`databases`] | `SELECT` |
-//! | `versions` | the reported version of Redis, and the refusal of commands that are too new |
 //! | `cluster` | `CLUSTER` |
 //! | `sentinel` | `SENTINEL` and `ROLE` |
 //! | [`channels`] | subscriptions and their messages |
@@ -56,5 +55,4 @@ pub(super) mod submitting;
 pub(crate) mod tracking;
 pub(crate) mod transactions;
 mod users;
-pub(super) mod versions;
 pub(crate) mod wait;

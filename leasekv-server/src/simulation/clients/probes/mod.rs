@@ -11,7 +11,6 @@
 //! | `readers` | that a new leader serves no outdated keys |
 //! | `stranded` | that with `--reads quorum`, a leader which is cut off answers no read |
 //! | `restricted` | that a restricted user neither reads nor changes a foreign key |
-//! | `upgrades` | that newer commands name the cause until the format upgrade, and then work at all members |
 //! | `hoarder` | that a pipeline which fills `--max-buffers` is paused or refused, in order |
 //! | `bystander` | that a former leader disconnects its clients |
 
@@ -25,7 +24,6 @@ pub(crate) mod restricted;
 mod stranded;
 mod subscribers;
 mod ttls;
-mod upgrades;
 mod workers;
 
 use std::time::Duration;
@@ -85,9 +83,6 @@ impl Probes {
         let plan = cluster.plan;
         if plan.has_quorum_reads && plan.has_faults && plan.members > 1 && !plan.has_changes {
             all.push(Box::new(stranded::Stranded::default()));
-        }
-        if plan.hold.is_some() {
-            all.push(Box::new(upgrades::Upgrades::default()));
         }
         (0..all.len()).for_each(|number| cluster.schedule(Duration::from_millis(300), Event::Probe { number }));
         Probes(all)

@@ -154,12 +154,6 @@ impl<'a> ExactTrim<'a> {
     }
 }
 
-/// Whether an XADD or XTRIM has `KEEPREF`, `DELREF` or `ACKED`.
-pub(crate) fn has_option_of_8(args: &[&[u8]]) -> bool {
-    let options = Options::parse(&mut args.get(2..).unwrap_or_default(), is(args[0], "xadd"), LogVersion::REDIS_8);
-    options.is_ok_and(|it| it.references.is_some())
-}
-
 pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::parse(&mut rest, true, items.clock.log_version())?;

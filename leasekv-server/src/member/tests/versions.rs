@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::outcomes::{Words, eval, exec, one, try_out, words};
-use crate::redis::packed::pack;
+use super::outcomes::{Words, eval, one, words};
 use crate::redis::{Keyspace, Kind, LogVersion, Protocol, Reply, RequestLimits, Spec, Stopwatch, look_up, table};
 
 fn switch(keyspace: &mut Keyspace, version: LogVersion) {
@@ -47,38 +46,11 @@ fn newer_requests() -> impl Iterator<Item = (&'static Spec, Words)> {
     })
 }
 
+/// Nothing keeps a request from a log whose version lacks its command.
 #[test]
-fn a_trial_refuses_newer_commands_and_logs_nothing() {
-    let mut keyspace = of_version(LogVersion::OUTCOMES);
-    one(&mut keyspace, call(&words("ping")));
-    for (spec, request) in newer_requests() {
-        let behind = |line| [words(line), request.clone()].concat();
-        let in_transaction = |inner| exec(&[words("incr n"), inner], &[])[..2].to_vec();
-        let mut forms = vec![request.clone(), behind("#3"), behind("once t"), behind("#3 once t")];
-        forms.extend(forms.clone().into_iter().map(in_transaction));
-        forms.extend((!spec.properties.is_barred_from_scripts).then(|| call(&request)));
-        for form in forms {
-            let tried = try_out(&mut keyspace, std::slice::from_ref(&form), 1 << 20);
-            let expected = format!("-ERR '{}' needs an upgrade", spec.name);
-            assert!(tried.replies[0].starts_with(&expected), "{form:?}: {:?}", tried.replies);
-            assert!(tried.entries.iter().all(|entry| entry.requests().count() == 0), "{form:?}");
-        }
-    }
-}
-
-#[test]
-fn a_newer_write_gets_a_trial_wherever_it_is_in_a_request() {
-    for (spec, request) in
-        newer_requests().filter(|(spec, _)| spec.kind == Kind::Write && !spec.exists_in(LogVersion::OLDEST_SERVED))
-    {
-        let behind = |line| [words(line), request.clone()].concat();
-        for form in [request.clone(), behind("#3"), behind("once t"), exec(&[words("incr n"), behind("#3")], &[])] {
-            let mut writes = Vec::new();
-            [words("incr n"), form].iter().for_each(|it| pack(&borrowed(it), &mut writes));
-            let lacks = |version| LogVersion::new(version).lacks_any_of(&writes);
-            assert!(lacks(spec.version - 1) && !lacks(spec.version), "{}", spec.name);
-        }
-    }
+fn each_version_that_is_served_has_all_commands() {
+    let missing = table::all().iter().find(|spec| !spec.exists_in(LogVersion::OLDEST_SERVED));
+    assert_eq!(missing.map(|spec| spec.name), None, "it must be refused until the switch; see docs/code/extending.md");
 }
 
 #[test]
@@ -116,8 +88,6 @@ fn newer_options_keep_their_old_errors_until_the_switch() {
         for (line, before, _) in steps {
             assert_eq!(run(&mut keyspace, &call(&words(line))), before);
         }
-        let reply = run(&mut keyspace, &words("zrevrank z a withscore"));
-        assert_eq!(reply, "-ERR wrong number of arguments for 'zrevrank' command");
         assert_eq!(run(&mut keyspace, &versions), "*2 $6 7.0.15 :458767");
     }
     assert!(run(&mut keyspace, &call(&words("info server"))).contains("redis_version:7.0.15"));

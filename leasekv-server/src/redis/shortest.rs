@@ -1,4 +1,4 @@
-//! The text that a command gets when a script passes it a number, as in `redis.call('SET', 'price', 19.99)`.
+//! The text of a score, and of a number that a script passes to a command, as in `redis.call('SET', 'price', 19.99)`.
 //!
 //! Scripts store that text, and use it in the names of keys, so it must be that of Redis 7.4 byte for byte. Redis finds
 //! the digits with Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers"). They always
@@ -8,6 +8,7 @@
 use std::sync::LazyLock;
 
 use num_bigint::BigUint;
+use smallvec::SmallVec;
 
 /// Whole numbers up to this magnitude are written with all their digits.
 const MAX_EXACT: f64 = (1_u64 << 62) as f64;
@@ -48,19 +49,21 @@ pub(super) fn with_text(number: f64, write: impl FnOnce(&[u8])) {
     let digits = buffer.format(digits);
     // How many digits stand before the decimal point. It is negative if zeros follow the point.
     let whole = digits.len() as i32 + exponent;
-    let zeros = |count: i32| "0".repeat(count.unsigned_abs() as usize);
-    let text = if (0..8).contains(&exponent) {
-        format!("{sign}{digits}{}", zeros(exponent))
+    let zeros = |count: i32| &"0000000"[..count.unsigned_abs() as usize];
+    let mut power = itoa::Buffer::new();
+    let parts: &[&str] = if (0..8).contains(&exponent) {
+        &[sign, digits, zeros(exponent)]
     } else if exponent >= 0 || exponent <= -7 && (whole - 1).abs() >= 4 {
-        let (first, rest) = digits.split_at(1);
-        format!("{sign}{first}{}{rest}e{:+}", if rest.is_empty() { "" } else { "." }, whole - 1)
+        let (point, e) = (if digits.len() > 1 { "." } else { "" }, if whole > 0 { "e+" } else { "e" });
+        &[sign, &digits[..1], point, &digits[1..], e, power.format(whole - 1)]
     } else if whole > 0 {
-        let (before, after) = digits.split_at(whole as usize);
-        format!("{sign}{before}.{after}")
+        &[sign, &digits[..whole as usize], ".", &digits[whole as usize..]]
     } else {
-        format!("{sign}0.{}{digits}", zeros(whole))
+        &[sign, "0.", zeros(whole), digits]
     };
-    write(text.as_bytes());
+    let mut text = SmallVec::<u8, 32>::new();
+    parts.iter().for_each(|part| text.extend(part.as_bytes()));
+    write(&text);
 }
 
 /// Returns `(digits, exponent)`, such that `digits` × 10^`exponent` reads back as `number`, which is finite and positive.
@@ -78,20 +81,23 @@ fn grisu2(number: f64) -> (u64, i32) {
     let scaled = |value: u64| (u128::from(value << shift) * u128::from(power.mantissa) + (1 << 63)) >> 64;
     // A product may be wrong by one, so the interval shrinks by that.
     let (low, middle, high) = (scaled(low) + 1, scaled(middle), scaled(high) - 1);
-    let one = 1_u128 << point(power);
+    let point = point(power);
+    let one = 1_u128 << point;
 
     // Take digits of `high` until they are within the interval. `rest` is what they lack, and `unit` the last one's value.
     let (mut digits, mut exponent, mut unit) = (0, 9 - power.decimal, one * 1_000_000_000);
     let (mut rest, mut width, mut to_middle) = (high, high - low, high - middle);
     loop {
-        (digits, rest) = (10 * digits + (rest / unit) as u64, rest % unit);
+        // This is `rest / unit`. Both whole parts have at most 32 bits, and such a division is several times as fast.
+        let digit = (rest >> point) as u32 / (unit >> point) as u32;
+        (digits, rest) = (10 * digits + u64::from(digit), rest - u128::from(digit) * unit);
         let is_before_point = exponent + power.decimal >= 0;
         if rest < width || rest == width && is_before_point {
             break;
         }
         exponent -= 1;
         match unit > one {
-            true => unit /= 10,
+            true => unit = u128::from((unit >> point) as u32 / 10) << point,
             false => (rest, width, to_middle) = (10 * rest, 10 * width, 10 * to_middle),
         }
     }
