@@ -6,8 +6,9 @@ use rand::{RngExt, SeedableRng};
 use super::execution::trial_tests::{commit, submit};
 use super::tests::{exec, restore, run, snapshot_chunks};
 use super::*;
+use crate::redis::op::Op;
 use crate::redis::script::sha1;
-use crate::redis::{DiskRoom, Protocol, look_up, pack};
+use crate::redis::{DiskRoom, Kind, Protocol, look_up, pack, table};
 
 const FIVE_MINUTES_MS: u64 = 300_000;
 const GONE: &str = "-ERR the write with this token has run, but its reply is no longer kept";
@@ -209,6 +210,42 @@ fn a_token_belongs_to_its_words_or_to_its_keys_if_it_is_from_version_9() {
     assert_eq!(run(&mut through_snapshot(&keyspace), "once t incr b"), REUSED);
 }
 
+#[test]
+fn each_write_can_be_retried_across_the_format_upgrade_and_then_each_of_its_words_counts() {
+    let library = "#!lua name=l\nredis.register_function('1', function() return 1 end)";
+    // `EVALSHA` needs a real SHA-1, and `SORT` needs `STORE`, so the test above has those.
+    let writes = table::all().iter().filter(|spec| spec.kind == Kind::Write);
+    let writes = writes.filter(|spec| spec.op != Op::Container && !matches!(spec.name, "once" | "evalsha" | "sort"));
+    let mut refused = Vec::new();
+    for (spec, database) in writes.flat_map(|spec| [(spec, ""), (spec, "#3 ")]) {
+        // A command that fails on these arguments uses up its token too.
+        let count = spec.arity.unsigned_abs() as usize + if spec.arity < 0 { 2 } else { 0 };
+        let arguments = vec!["1"; count - spec.name.split('|').count()];
+        let line = |token, arguments: &[&str]| {
+            format!("{database}once {token} {} {}", spec.name.replace('|', " "), arguments.join(" "))
+                .trim_end()
+                .to_owned()
+        };
+        let (old, new) = (line("old", &arguments), line("new", &arguments));
+        let mut keyspace = of_version(9);
+        submit(&mut keyspace, &[b"function", b"load", library.as_bytes()]);
+        let reply = tried(&mut keyspace, &old);
+        if keyspace.replicated.tokens.find(b"old").is_none() {
+            refused.push((spec.name, reply));
+            continue;
+        }
+        upgrade(&mut keyspace, 10);
+        assert_eq!(tried(&mut keyspace, &old), reply, "{old}");
+        assert_eq!(tried(&mut keyspace, &new), tried(&mut keyspace, &new), "{new}");
+        for at in 0..arguments.len() {
+            let mut other = arguments.clone();
+            other[at] = "2";
+            assert_eq!(tried(&mut keyspace, &line("new", &other)), REUSED, "{new}: {other:?}");
+        }
+    }
+    assert_eq!(refused, []);
+}
+
 /// Stored logs and snapshots have these hashes.
 #[test]
 fn the_hashes_of_tokens_and_of_commands_never_change() {
@@ -224,6 +261,24 @@ fn the_hashes_of_tokens_and_of_commands_never_change() {
             crate::redis::number::hex(&snapshot_chunks(&keyspace, 1)[1]),
             format!("06016f00105c1d12b74978cc5d057ce28a1173548a043a300d0a08000000000000000004{fingerprint}")
         );
+    }
+}
+
+/// Scripts and tokens store these replies, so a held member must write them as 0.13.0 does.
+#[test]
+fn each_command_writes_scores_with_17_digits_until_the_format_upgrade() {
+    let lines = "zscore z m, zmscore z m, zincrby z 0 m, zadd z incr 0 m, zrank z m withscore, zrevrank z m withscore, \
+        zrange z 0 0 withscores, zrevrange z 0 0 withscores, zrangebyscore z 0 20 withscores, \
+        zrevrangebyscore z 20 0 withscores, zrandmember z 1 withscores, zscan z 0, zunion 1 z withscores, \
+        zinter 1 z withscores, zdiff 1 z withscores, zpopmin z, zpopmax z 1, zmpop 1 z min, bzpopmin z 0, bzpopmax z 0, \
+        bzmpop 0 1 z max, eval return{double=19.99} 0";
+    for (version, score) in [(9, "19.989999999999998"), (10, "19.99")] {
+        for line in lines.split(", ") {
+            let mut keyspace = of_version(version);
+            run(&mut keyspace, "zadd z 19.99 m");
+            let reply = run(&mut keyspace, line);
+            assert!(reply.ends_with(score), "version {version}: {line}: {reply}");
+        }
     }
 }
 
