@@ -124,6 +124,9 @@ def test(options: argparse.Namespace) -> bool:
         with multiprocessing.get_context("fork").Pool(options.jobs, signal.signal, as_usual, 1) as pool:
             for has_passed in pool.imap_unordered(partial(play, program, group, options.verbose), cases):
                 failures += not has_passed
+            # A worker that is just starting can miss the signal with which the pool ends it otherwise.
+            pool.close()
+            pool.join()
     print(f"{len(cases) - failures} of {len(cases)} runs have passed.")
     return not failures
 
