@@ -19,6 +19,7 @@ use super::clients::{
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
+use crate::redis::channels::MIN_NOTIFIED_BYTES;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::returns::is_plain_pop;
 use crate::redis::keyspace::waiting::empty_poll;
@@ -289,7 +290,7 @@ impl Member {
         let bytes = (self.core.options.max_reply_bytes / 2).min(room.budget / 4);
         self.clients.paused.max_turn_bytes = Some(bytes.min(4 * REPLY_BYTES_PER_TURN.get()));
         self.clients.paused.room = room;
-        self.keyspace().channels().room_for_notifications = Some(room.budget / 2);
+        self.keyspace().channels().room_for_notifications = Some(room.budget.max(MIN_NOTIFIED_BYTES));
     }
 
     /// The memory of the table of keys that clients' caches hold, in bytes.

@@ -23,6 +23,9 @@ const STEPS_PER_BYTE: usize = 128;
 
 /// The most memory for the notifications of one turn, in bytes. A subscriber that would get a further one is disconnected.
 const MAX_NOTIFIED_BYTES: usize = 128 << 20;
+/// What they may take however small the clients' budget is. A full member is emptied by deletions, which cause many of them,
+/// and its reserve can hold this much for one turn.
+pub(crate) const MIN_NOTIFIED_BYTES: usize = 16 << 20;
 
 /// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
 pub(crate) const MAX_CHANGED: usize = 70_000;

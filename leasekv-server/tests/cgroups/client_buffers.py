@@ -13,11 +13,13 @@ from groups import KIB, MIB
 from resp import Error, Request
 from scenarios import STRINGS, fill_until_refused, log_of, require, scenario
 from servers import Server
-from shapes import LONG_STRINGS, Shape, fill
-from trial import Trial
+from shapes import LONG_STRINGS, Filling, Shape, fill
+from trial import LIMIT, Trial
 
 # A request that waits for other clients takes many times as long, and one on a busy machine much less.
 PROMPT_SECONDS = 3
+# The keys can then fill the process, which leaves the clients a small budget.
+ALL_FOR_KEYS = ("--max-memory", "500mb")
 
 
 @contextmanager
@@ -64,6 +66,20 @@ def in_tenths(cluster: Confined, seconds: int, step: Callable[[], None]) -> None
     for _ in range(10 * seconds):
         step()
         cluster.sleep(0.1)
+
+
+def read_some(readers: list[Client], size: int) -> None:
+    for reader in readers:
+        with suppress(BlockingIOError):
+            reader.scan(data := reader.socket.recv(size))
+            reader.is_closed = not data
+
+
+def free_batches(cluster: Confined, filling: Filling, count: int) -> None:
+    shape = filling.shape
+    for batch in range(filling.batches - count, filling.batches):
+        cluster.call("DEL", *(shape.key(f"{batch:05}", it) for it in range(shape.batch_elements)))
+    cluster.sleep(1)
 
 
 @scenario
@@ -118,17 +134,38 @@ def slow_readers_leave_room_for_writers(trial: Trial) -> None:
     requests = pipeline(["GET", "value"]) * 30
     readers = [crowd.add(server, requests, reads=False, is_complete=False) for _ in range(200)]
 
-    def read_some() -> None:
-        for reader in readers:
-            with suppress(BlockingIOError):
-                reader.scan(data := reader.socket.recv(20_000))
-                reader.is_closed = not data
-
     trial.note("200 clients each read 30 values at 200 kB/s")
     with served_promptly(trial, server, ["APPEND", "log", "a"]), served_promptly(trial, server, ["GET", "value"]):
         crowd.work(0.2)
-        in_tenths(cluster, 12, read_some)
+        in_tenths(cluster, 12, lambda: read_some(readers, 20_000))
     require_served(readers, "GET")
+
+
+@scenario
+def long_reply_to_a_slow_reader_holds_up_nobody(trial: Trial) -> None:
+    cluster, crowd = trial.start((LIMIT,), options=ALL_FOR_KEYS)
+    free_batches(cluster, fill_until_refused(crowd), 20)
+    server = cluster.await_leader()
+    trial.note("a client reads 30 MiB at 160 kB/s")
+    reader = crowd.add(server, pipeline(["MGET", *[LONG_STRINGS.key()] * 480]), reads=False, is_complete=False)
+    crowd.work(1)
+    with served_promptly(trial, server, ["GET", LONG_STRINGS.key()]):
+        in_tenths(cluster, PROMPT_SECONDS + 1, lambda: read_some([reader], 16_000))
+        require_served([reader], "MGET")
+        crowd.remove([reader])
+
+
+@scenario
+def subscriber_learns_of_all_deletions_in_a_full_member(trial: Trial) -> None:
+    cluster, crowd = trial.start((LIMIT,), options=ALL_FOR_KEYS)
+    keys = [f"session:{number:040}" for number in range(50_000)]
+    cluster.call("MSET", *(word for key in keys for word in (key, "1")))
+    fill_until_refused(crowd)
+    cluster.call("CONFIG", "SET", "notify-keyspace-events", "KEA")
+    subscribers = connect_many(trial, cluster.await_leader(), 1, pipeline(["PSUBSCRIBE", "__key*__:*"]))
+    require_served([crowd.run(cluster.await_leader(), pipeline(["DEL", *keys]))], "DEL")
+    crowd.await_bytes(subscribers, 229 * len(keys))
+    require_served(subscribers, "PSUBSCRIBE")
 
 
 @scenario

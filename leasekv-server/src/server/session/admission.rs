@@ -149,12 +149,12 @@ impl Load {
     /// Whether the client may add a reply of `wanted_bytes` although the budget is used up.
     ///
     /// The first clients may have taken the whole budget, so equal shares for the others would double it. Hence what a client
-    /// holds must also be within an equal share of what is left up to the ceiling. That stops slow readers early, and leaves
-    /// room for the clients that hold nothing.
+    /// holds must also be within an equal share of what is left up to the ceiling, which stops slow readers early. A client
+    /// that has read its replies is exempt, because one long reply to another client can exceed the ceiling for minutes.
     fn has_share_for(self, wanted_bytes: usize, server: &impl Facts) -> bool {
-        let bytes = self.own_bytes + wanted_bytes;
         let left = server.ceiling_bytes().saturating_sub(self.own_bytes + self.others_bytes);
-        bytes < share(server) && (bytes < SHORT_BYTES || self.own_bytes * server.client_count() + wanted_bytes < left)
+        self.own_bytes + wanted_bytes < share(server)
+            && (self.own_bytes < SHORT_BYTES || self.own_bytes * server.client_count() + wanted_bytes < left)
     }
 }
 

@@ -13,7 +13,7 @@
 //! | subscriptions | `commands::channels` | a new one gets `OOM`, unless the client has few |
 //! | blocked requests with many keys | `admission` | a new one gets `OOM` |
 //! | tracked keys | the member's `tracking` | the oldest are invalidated |
-//! | keyspace notifications that await delivery | `redis::channels` | beyond half of the budget, their subscribers are closed |
+//! | keyspace notifications that await delivery | `redis::channels` | beyond the budget, and at least 16 MiB, their subscribers are closed |
 //! | unused capacity, and the buffers of TLS | `connections` | it is freed, and less is encrypted ahead |
 //! | unsent bytes in the kernel | `TCP_NOTSENT_LOWAT` | they stay in the server, and count as replies |
 //!
@@ -21,6 +21,7 @@
 //! Otherwise subscriptions, which never drain, would stop all replies. `--max-buffers` also limits each, except blocked requests.
 //!
 //! Slow clients can hold their part for long. So clients that need little may exceed it, together by up to a half.
+//! Beyond that, a client that has read its replies still gets one more, if that is within an equal share of the budget.
 //!
 //! The tests in `simulation::memory` check that these counts are complete.
 

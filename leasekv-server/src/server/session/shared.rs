@@ -48,7 +48,7 @@ impl Shared {
         self.settings.max_buffer_bytes.saturating_add(usage.displaced).min(self.budget.for_replies(usage))
     }
 
-    /// What the replies may take together, if clients below their share exceed [the budget](Self::reply_budget).
+    /// The size of all replies at which clients with unread replies stop, even below their share of [the budget](Self::reply_budget).
     pub(super) fn reply_ceiling(&self) -> usize {
         self.budget.for_replies(self.connections.buffer_usage) / 2 * 3
     }

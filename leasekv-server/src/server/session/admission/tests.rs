@@ -163,11 +163,13 @@ fn one_short_read_passes_the_writes_of_other_clients() {
 }
 
 #[test]
-fn slow_readers_stop_below_the_ceiling_and_leave_room_for_a_client_that_holds_nothing() {
+fn slow_readers_stop_below_the_ceiling_and_do_not_hold_up_a_client_that_has_read_its_replies() {
     let server = Server { ceiling_bytes: Some(1_500_000), ..Server::default() };
     for (own_bytes, wanted_bytes, total, expected) in [
         (0, 99_999, 1_400_000, Admission::Run),
-        (0, 50_000, 1_450_000, Admission::Wait),
+        (0, 99_999, 2_000_000, Admission::Run),
+        (0, 100_000, 1_400_000, Admission::Wait),
+        (4_096, 50_000, 1_450_000, Admission::Wait),
         (9_999, 0, 1_400_000, Admission::Run),
         (10_000, 0, 1_400_000, Admission::Wait),
         (4_095, 0, 2_000_000, Admission::Run),
