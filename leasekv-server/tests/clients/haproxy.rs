@@ -185,7 +185,10 @@ fn no_freeze_runs_a_retried_write_twice(step: usize, pauses_clock: bool) {
         wait_until("it serves", || Client::connect(members.standalone[position]).ok()?.try_submit(words).ok())
     };
     for freeze_ms in [500, 2_000, 3_800, 4_400, 4_900, 5_500, 6_400, 7_300, 10_000] {
-        let (frozen, count) = ((cluster.leader() + step) % 3, format!("count after {freeze_ms} ms"));
+        let leader = cluster.leader();
+        let (frozen, count) = ((leader + step) % 3, format!("count after {freeze_ms} ms"));
+        let dropped_links = || cluster.log(leader).matches("nothing was received for too long").count();
+        let dropped_before = dropped_links();
         let (mut client, other) = (haproxy.connect_to(cluster, frozen), (frozen + 1) % 3);
         cluster.freeze(frozen);
         let end = Instant::now() + Duration::from_millis(freeze_ms);
@@ -194,12 +197,18 @@ fn no_freeze_runs_a_retried_write_twice(step: usize, pauses_clock: bool) {
         let is_disconnected = client.is_closed();
         assert!(is_disconnected || freeze_ms < 10_000, "HAProxy has kept the connection");
         std::thread::sleep(end.saturating_duration_since(Instant::now()));
+        // A busy leader keeps a silent link for longer. A paused follower may then forward the write before it notices the
+        // pause, and close the connection itself. The manual names this limit. HAProxy must still wait for longer.
+        let may_run_unanswered = pauses_clock && step > 0 && !is_disconnected && dropped_links() == dropped_before;
         if pauses_clock {
             cluster.omit_freeze_from_clock(frozen, pauses.path());
         }
         cluster.signal(frozen, Signal::CONT);
         client.set_reply_timeout(Duration::from_mins(1));
         if is_disconnected || client.read().is_err() {
+            if may_run_unanswered {
+                continue;
+            }
             submit_at(other, &["INCR", &count]);
         }
         // This write follows all that the member still had to pass on.
