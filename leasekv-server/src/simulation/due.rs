@@ -28,8 +28,7 @@ use crate::budget;
 use crate::member::peers::handshake::TimeReport;
 use crate::member::{self, Member};
 use crate::server::process::stream::Stream;
-use crate::server::session::client_budget::SHORT_BYTES;
-use crate::server::session::connections::{Connection, Remote};
+use crate::server::session::connections::{Connection, Remote, SHORT_BYTES};
 use crate::server::session::{Shared, serving};
 use leasekv::consensus::{Index, Time};
 

@@ -16,9 +16,8 @@ use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 use crate::server::session::Shared;
-use crate::server::session::client_budget::SHORT_BYTES;
 use crate::server::session::commands::tracking;
-use crate::server::session::connections::{Connection, Connections, Remote};
+use crate::server::session::connections::{Connection, Connections, Remote, SHORT_BYTES};
 use leasekv::consensus::Time;
 
 /// When a budget is used up, a client that has neither read nor sent anything for this long may be disconnected.

@@ -16,8 +16,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::server::session::Shared;
-use crate::server::session::client_budget::SHORT_BYTES;
-use crate::server::session::connections::{Connection, Connections, Remote};
+use crate::server::session::connections::{Connection, Connections, Remote, SHORT_BYTES};
 use leasekv::consensus::Time;
 
 const FINISHING_TIMEOUT: Duration = Duration::from_millis(500);

@@ -27,9 +27,8 @@
 use std::time::Duration;
 
 use super::client::Client;
-use super::client_budget::SHORT_BYTES;
 use super::commands::{channels, monitor, standalone, transactions};
-use super::connections::Connection;
+use super::connections::{Connection, SHORT_BYTES};
 use super::facts::Facts;
 use super::shared::Shared;
 use super::{client_budget, slots};

@@ -31,8 +31,6 @@ use crate::member::may_wait;
 use crate::redis::Spec;
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 
-/// A client may hold a request or subscriptions of this size, whatever the budget has left. `--max-clients` bounds the sum.
-pub(crate) const SHORT_BYTES: usize = 4 << 10;
 /// The member's memory for each key of a blocked request, as measured.
 const WAITER_KEY_BYTES: usize = 320;
 /// A blocked request with this many arguments is never refused. `--max-clients` bounds the memory of all such requests.

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::client::Client;
-use super::client_budget::SHORT_BYTES;
 use super::closings::Closings;
 use super::monitors::Monitors;
 use super::unsent::UnsentBytes;
@@ -27,6 +26,8 @@ const INDEX_BITS: u32 = 20;
 /// number. This limit keeps IDs below 2^53, so that JavaScript clients can represent them exactly.
 const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 
+/// A client may hold a request or subscriptions of this size, whatever the budget has left. `--max-clients` bounds the sum.
+pub(crate) const SHORT_BYTES: usize = 4 << 10;
 /// An output buffer shrinks to this capacity when everything is sent.
 const IDLE_OUTPUT_CAPACITY: usize = 4 << 10;
 

@@ -20,8 +20,7 @@ use crate::redis::{Error, Protocol, Reply, Spec};
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::leave;
-use crate::server::session::client_budget::SHORT_BYTES;
-use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
+use crate::server::session::connections::{Connection, Connections, Remote, SHORT_BYTES, mark_dirty};
 use crate::server::session::shared::Shared;
 use leasekv::id::Id;
 
