@@ -22,6 +22,8 @@ const IO_NAMES: [&str; 10] = [
 /// The folders of `src` that only group modules. Each module in them has its own row in the table.
 const GROUPS: [&str; 2] = ["storage", "checking"];
 
+const REDIS: &str = "leasekv-server/redis/src";
+
 /// A row in a package's table of modules.
 struct Row {
     module: String,
@@ -125,23 +127,23 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
-/// Outside the replay, the server may ask only whether the log has a version that is served.
+/// Cargo keeps consensus and the server out of leasekv-redis, but not the standard library's I/O. Its modules of general use
+/// also know nothing about Redis.
 #[test]
-fn only_the_replay_asks_for_old_log_versions() {
-    const REPLAY: [&str; 4] = ["redis", "simulation", "member/log/format.rs", "member/log/log_time.rs"];
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src");
-    let versions = non_test_code(&source.join("redis/version.rs"));
-    let features = versions.split("fn has_").skip(1).map(first_word);
-    let calls = Vec::from_iter(features.flat_map(|name| [format!("version().has_{name}("), format!("::has_{name}")]));
-    let numbers = versions.split(" const ").skip(1).map(first_word);
-    let numbers = numbers.filter(|name| !["fn", "OLDEST_SERVED", "LATEST"].contains(name));
-    let names = Vec::from_iter(numbers.map(|name| format!("LogVersion::{name}")).chain(calls));
-    assert!(names.len() > 20, "{names:?}");
-    let mut files = Vec::new();
-    collect_files(&source, &mut files);
-    for file in files.iter().filter(|file| !REPLAY.iter().any(|part| file.starts_with(source.join(part)))) {
-        let code = non_test_code(file);
-        assert_eq!(names.iter().find(|name| code.contains(*name)), None, "{}", file.display());
+fn the_commands_have_no_io() {
+    const GENERAL: [&str; 7] = ["hooks", "budget", "line_limit", "buffer", "encoding", "trie", "rope"];
+    let (package, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(REDIS), Vec::new());
+    collect_files(&package, &mut files);
+    assert!(files.len() > 50, "most files are missing");
+    for path in files {
+        let module = module_of(path.strip_prefix(&package).expect("below it").to_str().expect("UTF-8"));
+        let code = non_test_code(&path);
+        let code = Vec::from_iter(code.lines().filter_map(|line| line.split("//").next())).join("\n");
+        assert_eq!(IO_NAMES.iter().find(|name| code.contains(**name)), None, "{}", path.display());
+        let mut used = code.split("crate::").skip(1).map(first_word);
+        if GENERAL[1..].contains(&module) {
+            assert_eq!(used.find(|name| !GENERAL.contains(name)), None, "{}", path.display());
+        }
     }
 }
 
@@ -184,6 +186,19 @@ fn log_targets_in_private_folders_are_public_paths() {
         }
     }
     assert!(checked > 0, "no line of the log was found");
+}
+
+/// `RUST_LOG=leasekv_server` selects all lines of the server, also those that leasekv-redis writes.
+#[test]
+fn the_commands_log_under_the_name_of_the_server() {
+    let mut files = Vec::new();
+    collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(REDIS), &mut files);
+    let code: String = files.iter().map(|file| non_test_code(file)).collect();
+    let calls = Vec::from_iter(LOG_MACROS.iter().chain(&["log!("]).flat_map(|name| code.split(name).skip(1)));
+    assert!(!calls.is_empty(), "no line of the log was found");
+    for arguments in calls {
+        assert!(arguments.trim_start().starts_with("target: "), "{}", arguments.lines().next().unwrap_or_default());
+    }
 }
 
 /// The folders of the server whose files have an order. It holds in their subfolders with a table, too.
@@ -282,13 +297,15 @@ fn a_use_of_a_later_file_is_found_however_it_is_written() {
 /// those files really define these functions. The replica's page may name only the replica's files.
 #[test]
 fn the_pages_on_the_code_name_real_files_and_functions() {
-    assert_functions_exist(include_str!("../docs/code/replica.md"), "src");
-    assert_functions_exist(include_str!("../docs/code/server.md"), "leasekv-server/src");
+    assert_functions_exist(include_str!("../docs/code/replica.md"), &["src"]);
+    assert_functions_exist(include_str!("../docs/code/server.md"), &["leasekv-server/src", REDIS]);
 }
 
-fn assert_functions_exist(page: &str, package: &str) {
+fn assert_functions_exist(page: &str, packages: &[&str]) {
     let mut sources = Vec::new();
-    collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(package), &mut sources);
+    for package in packages {
+        collect_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(package), &mut sources);
+    }
     let tables = page.split("\n\n").filter(|block| block.starts_with("| where |"));
     let places = tables.flat_map(str::lines).filter_map(|row| row.split('|').nth(1));
     let (mut code, mut checked) = (String::new(), 0);
@@ -303,7 +320,7 @@ fn assert_functions_exist(page: &str, package: &str) {
             checked += 1;
         }
     }
-    assert!(checked > 20, "most of the tables on {package} are missing");
+    assert!(checked > 20, "most of the tables on {packages:?} are missing");
 }
 
 /// Cargo builds only the test programs that the manifests name, and no file that is not a module of one of them.

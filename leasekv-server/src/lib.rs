@@ -6,18 +6,13 @@
 //! - [`logging::start`](server::process::logging::start) writes that server's log to stderr.
 //! - [`Member`](member::Member) is a member for sockets and clocks of your own.
 //!
+//! The crate `leasekv-redis` has Redis' protocol, the commands and the keyspace. Here it is called [`redis`].
+//!
 //! A module may use only itself and the modules above it in this table. A module without I/O must not use sockets,
 //! clocks, threads or files. The test `architecture` checks both rules.
 //!
 //! | module | contents | I/O |
 //! | --- | --- | --- |
-//! | `budget` | limits that the simulation lowers | no |
-//! | `line_limit` | bounds the rate of the log's lines | no |
-//! | `buffer` | appends to large byte buffers | no |
-//! | `encoding` | short names for `postcard` | no |
-//! | `trie` | an ordered map that is cheap to copy | no |
-//! | `rope` | a sequence that is cheap to copy | no |
-//! | [`redis`] | Redis requests, replies and the keyspace | no |
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
 //! | `redaction` | keeps passwords out of the errors that quote an argument | yes |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
@@ -28,21 +23,17 @@
 //!
 //! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.
 
-mod budget;
-mod buffer;
 mod command_line;
-mod encoding;
 mod launcher;
-mod line_limit;
 pub mod member;
 #[doc(hidden)]
 pub mod program;
 mod redaction;
-#[doc(hidden)]
-pub mod redis;
-mod rope;
 pub mod server;
 #[cfg(test)]
 mod simulation;
 mod tools;
-mod trie;
+
+// The methods of `Member` take and return some of its types.
+#[doc(hidden)]
+pub use leasekv_redis as redis;

@@ -11,10 +11,10 @@ use crate::child;
 
 /// Sets up a checkout and a student's directory. Its `cargo` counts its calls, and provides the bench under test.
 const SETUP: &str = r#"
-mkdir -p bin student checkout/src checkout/leasekv-server/lua
+mkdir -p bin student checkout/src checkout/leasekv-server/redis/lua checkout/leasekv-server/redis/src
 cp "$ROOT/run" checkout/
 ln -s "$ROOT/configs" checkout/configs
-touch builds checkout/leasekv-server/build.rs checkout/leasekv-server/lua/meter.h
+touch builds checkout/leasekv-server/build.rs checkout/leasekv-server/redis/lua/meter.h checkout/leasekv-server/redis/src/op.rs
 cat >bin/cargo <<END
 #!/bin/sh
 echo >>"$PWD/builds"
@@ -93,11 +93,11 @@ fn a_students_program_still_plays() {
 }
 
 #[test]
-fn the_server_is_built_again_when_its_lua_changes() {
+fn the_server_is_built_again_when_a_command_or_its_lua_changes() {
     let machine = Machine::new();
     machine.shell("checkout/run cluster; checkout/run cluster");
     assert_eq!(machine.builds(), 1);
-    for (source, builds) in [("build.rs", 2), ("lua/meter.h", 3)] {
+    for (source, builds) in [("build.rs", 2), ("redis/lua/meter.h", 3), ("redis/src/op.rs", 4)] {
         let file = File::open(machine.path("checkout/leasekv-server").join(source)).unwrap();
         file.set_modified(SystemTime::now() + Duration::from_secs(3600)).unwrap();
         machine.shell("checkout/run cluster");

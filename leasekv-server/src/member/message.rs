@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::clients::Claim;
 use super::clients::tracking::Accesses;
-use crate::encoding::{self, Decoded};
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
+use crate::redis::encoding::{self, Decoded};
 use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
 use leasekv::consensus::{Index, LogId, Term, bytes};
 use leasekv::id::Id;

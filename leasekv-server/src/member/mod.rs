@@ -56,7 +56,7 @@ mod turn;
 mod view;
 
 pub use self::log::{ApplyObserver, Batch};
-pub(crate) use self::log::{Checkpoint, LeaderTime, batch, run_without_replies};
+pub(crate) use self::log::{Checkpoint, LeaderTime, RaftKeys, batch, run_without_replies};
 pub(crate) use clients::{ClientRoom, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES, WINDOW_US};
 pub use clients::{ConnectionId, Outgoing, Request};
 pub(crate) use clients::{NOBODY_DIRECT, Port, Viewers, may_wait, tracking};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::budget::Budget;
+use crate::redis::budget::Budget;
 use crate::redis::keyspace::outcome::PART_BYTES;
 use leasekv::consensus::options::{Limits as LogLimits, Timing};
 use leasekv::consensus::{self, Storage};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::clients::{Clients, Requests};
 use super::cluster::{Configurator, LostLeader, Succession};
 use super::forwarding::Forwarding;
-use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Pacing, Reads};
+use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Pacing, RaftKeys, Reads};
 use super::options::Options;
 use super::proposing::{Proposer, Space};
 use crate::redis::request_limits::ProcessMemory;
@@ -108,7 +108,7 @@ impl Member {
     ) -> Result<Member, String> {
         let members = initial_members(id, &addresses);
         let consensus_options = options.consensus.clone();
-        let stored_commit = recovered.as_ref().and_then(|it| Keyspace::commit_index(&it.attachment).ok()?);
+        let stored_commit = recovered.as_ref().and_then(|it| RaftKeys::commit_index(&it.attachment).ok()?);
         let (mut consensus, keyspace) = match recovered {
             Some(recovered) => {
                 let restored = recovered.consensus;

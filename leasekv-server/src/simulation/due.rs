@@ -24,9 +24,9 @@ use super::machine::Machine;
 use super::process::Process;
 use super::system::network::address;
 use super::system::{enter, with_network};
-use crate::budget;
 use crate::member::peers::handshake::TimeReport;
 use crate::member::{self, Member};
+use crate::redis::hooks::BUDGET_SEED;
 use crate::server::process::stream::Stream;
 use crate::server::session::connections::{Connection, Remote, SHORT_BYTES};
 use crate::server::session::{Shared, serving};
@@ -304,7 +304,7 @@ impl Cluster {
     /// Checks that no reply of a member is due while all servers sleep, and their disks and the network are idle.
     pub(crate) fn check_nobody_waits_idly(&mut self, index: usize) {
         // A leader with a small inbox drops parcels, and their origins notice that with their next probes.
-        if budget::SEED.get().is_some() {
+        if BUDGET_SEED.get().is_some() {
             return;
         }
         // An election and its first commit wait for timers. The deadlines for replies still hold.

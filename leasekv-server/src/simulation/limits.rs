@@ -7,8 +7,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::pick;
 use super::world::Plan;
-use crate::budget;
 use crate::member::Options;
+use crate::redis::hooks::BUDGET_SEED;
 
 /// The limits that are no [`Options`] of a member. `None` keeps the usual one.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Limits {
 /// Picks the limits of a run. `has_large` says that its values have up to several megabytes.
 pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256PlusPlus) -> (Options, Limits) {
     if plan.condition.is_some() {
-        budget::SEED.set(None);
+        BUDGET_SEED.set(None);
         let usual = Options::default();
         let log_bytes = if plan.keeps_log { usize::MAX } else { usual.log_bytes };
         return (Options { log_bytes, ..usual }, Limits::default());
@@ -43,7 +43,7 @@ pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256Plus
         options.max_full_in_flight = rng.random_range(2..=8);
     }
     let seed = (plan.is_varied && !has_large).then(|| rng.random());
-    budget::SEED.set(seed.filter(|seed: &u64| !plan.has_deadlines || seed.is_multiple_of(2)));
+    BUDGET_SEED.set(seed.filter(|seed: &u64| !plan.has_deadlines || seed.is_multiple_of(2)));
     // The other limits make requests take more commits than a deadline allows.
     if !plan.is_varied || has_large || plan.has_deadlines {
         return (options, limits);

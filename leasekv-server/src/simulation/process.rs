@@ -103,11 +103,17 @@ impl Cluster {
         if machine.process.is_some() || machine.is_off {
             return;
         }
-        let (recovered, metadata) = match machine.disk.start(now, Keyspace::new(KEYSPACE_SEED), &mut self.rng) {
-            StartOutcome::Recovered(recovered, metadata) => (recovered.map(|it| *it), metadata),
+        let empty = crate::member::RaftKeys(Keyspace::new(KEYSPACE_SEED));
+        let (recovered, metadata) = match machine.disk.start(now, empty, &mut self.rng) {
+            StartOutcome::Recovered(recovered, metadata) => (recovered, metadata),
             StartOutcome::Refused(_) => return self.schedule_disk(index),
             StartOutcome::Broken(what) => return self.record_violation(what),
         };
+        let recovered = recovered.map(|it| crate::member::Recovered {
+            consensus: it.consensus,
+            store: it.store.0,
+            attachment: it.attachment,
+        });
         let restored = recovered.as_ref().map(|it| it.consensus.clone());
         let founders = if index < self.initial_members { self.initial_members } else { 0 };
         let initial_members = (0..founders).map(|it| (id(it), address(it, LISTEN_PORT).to_string())).collect();

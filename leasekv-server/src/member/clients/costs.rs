@@ -15,7 +15,7 @@ use std::time::Duration;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use super::request::Submitted;
-use crate::budget::Budget;
+use crate::redis::budget::Budget;
 use crate::redis::database::split_prefix;
 use crate::redis::op::Op;
 use crate::redis::transaction::commands;

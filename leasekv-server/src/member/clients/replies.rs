@@ -11,8 +11,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::request::ConnectionId;
-use crate::budget::Budget;
-use crate::buffer;
+use crate::redis::budget::Budget;
+use crate::redis::buffer;
 use crate::redis::{Error, Protocol, Reply};
 
 /// A reply of up to this many bytes is normally still sent when the memory limit for buffered replies is exceeded.

@@ -27,12 +27,12 @@ use ::log::warn;
 
 use super::mistakes::{Mistake, makes};
 use super::read_index::ReadIndexRequests;
-use crate::budget::Budget;
 use crate::member::clients::Load;
 use crate::member::clients::tracking::Accesses;
 use crate::member::log::batch::{Batch, unpack_all};
 use crate::member::message::{Item, Parcel};
 use crate::member::options::WORK_PER_TURN;
+use crate::redis::budget::Budget;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;

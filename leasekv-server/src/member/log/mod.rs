@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`batch`] | the content of a log entry: the writes from one iteration of the event loop |
 //! | `observer` | lets the event loop follow which entry is being applied |
+//! | `raft_keys` | lets Raft take and load snapshots of the keyspace |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `progress` | measures how long requests have waited for a commit |
@@ -30,6 +31,7 @@ mod log_time;
 mod observer;
 mod pacing;
 mod progress;
+mod raft_keys;
 mod reads;
 mod receiving;
 mod sending;
@@ -46,6 +48,7 @@ pub(crate) use log_time::LeaderTime;
 pub use observer::ApplyObserver;
 pub(super) use pacing::Pacing;
 pub(super) use progress::{MAX_TURN_GAP, Progress};
+pub(crate) use raft_keys::RaftKeys;
 pub(super) use reads::{Reads, confirm_request, is_confirmed};
 pub(super) use store::{ApplyHooks, Words, run_each};
 pub(crate) use store::{Checkpoint, run_without_replies};

@@ -173,7 +173,7 @@ impl Core {
         assert_eq!(keyspace.clock(), self.keyspace().clock(), "the keys are as of the last applied entry");
         keyspace.take_flushes();
         keyspace.take_local_state(&mut self.store.keyspace);
-        (self.store.keyspace, self.receiving.keys) = (keyspace, Keys::Present);
+        (*self.store.keyspace, self.receiving.keys) = (keyspace, Keys::Present);
         self.update_consensus();
         Ok(())
     }

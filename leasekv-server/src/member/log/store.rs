@@ -2,20 +2,18 @@
 //!
 //! A snapshot is a copy-on-write clone of the keyspace, held in memory. This module does not write it to disk.
 
-use std::sync::Arc;
-
 use ::log::{Level, info, log};
 use smallvec::SmallVec;
 
 use super::batch::{Batch, Record};
-use crate::budget::Budget;
+use super::raft_keys::RaftKeys;
+use crate::redis::budget::Budget;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::outcome::Part;
-use crate::redis::packed::unpack_with;
-use crate::redis::{Frozen, Keyspace, Reply, Spec, find_write, unpack};
-use leasekv::consensus::snapshot::{Restorable, SnapshotState};
+use crate::redis::packed::{is_whole, unpack_with};
+use crate::redis::{Frozen, Keyspace, Reply, Spec, find_write};
 use leasekv::consensus::{Compactor, Consensus, Index, Time};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Recoverable;
@@ -62,7 +60,7 @@ impl ApplyHooks for () {}
 /// The Raft state machine: the keyspace and its snapshots.
 #[derive(Debug)]
 pub(crate) struct Store {
-    pub keyspace: Keyspace,
+    pub keyspace: RaftKeys,
     /// The index of the last entry that was applied to the keyspace.
     pub applied: Index,
     /// The last checkpoint that was applied, until the event loop takes it.
@@ -71,7 +69,7 @@ pub(crate) struct Store {
     pub waiting_since: Option<Time>,
     /// The entries through this index are dropped, however short the log is.
     pub erased_through: Index,
-    pub(super) compactor: Compactor<Keyspace>,
+    pub(super) compactor: Compactor<RaftKeys>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
     /// Whether the last compaction stopped early to keep its turn short, and left entries to free.
@@ -84,7 +82,7 @@ impl Store {
         // Discard the flushes that were replayed at startup. An earlier process has already printed their log lines.
         keyspace.take_flushes();
         Store {
-            keyspace,
+            keyspace: RaftKeys(keyspace),
             applied,
             checkpoint: None,
             waiting_since: None,
@@ -304,44 +302,9 @@ pub(crate) fn run_each<'r, W>(
     }
 }
 
-impl SnapshotState for Frozen {
-    fn item_count(&self) -> u64 {
-        Frozen::end_number(self)
-    }
-
-    fn free_some(&mut self) -> bool {
-        Frozen::free_some(self)
-    }
-
-    fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
-        Frozen::encode_chunk(self, start, max_bytes)
-    }
-}
-
-impl Restorable for Keyspace {
-    fn snapshot_state(&self) -> Arc<dyn SnapshotState> {
-        Arc::new(self.freeze())
-    }
-
-    fn empty(&self) -> Keyspace {
-        Keyspace::new(self.seed())
-    }
-
-    fn load_part(&mut self, items: &[u8]) -> Result<(), String> {
-        Keyspace::load_chunk(self, items)
-    }
-}
-
-impl Recoverable<Batch> for Keyspace {
+impl Recoverable<Batch> for RaftKeys {
     fn ends_with_whole_item(items: &[u8]) -> bool {
-        let mut rest = items;
-        while !rest.is_empty() {
-            match unpack(rest) {
-                Ok((_, after)) => rest = after,
-                Err(_) => return false,
-            }
-        }
-        true
+        is_whole(items)
     }
 
     fn commit_index(metadata: &[u8]) -> Result<Option<Index>, String> {

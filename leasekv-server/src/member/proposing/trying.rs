@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 
 use super::serving::serve_pops;
 use super::space::Space;
-use crate::budget::Budget;
 use crate::member::clients::tracking::TriedRequest;
 use crate::member::clients::{Clients, Proposal, Requests, STALL, TriedReplies};
 use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
+use crate::redis::budget::Budget;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{DROPPED, Mark};
 use crate::redis::{Reply, pack};

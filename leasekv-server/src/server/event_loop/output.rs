@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use super::closing::{close, close_now, unblock_if_closed};
 use super::lingering::Lingering;
-use crate::buffer;
 use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Outgoing};
+use crate::redis::buffer;
 use crate::redis::reply::Shape;
 use crate::server::process::system::Registry;
 use crate::server::session::commands::channels::{self, PushBudget};

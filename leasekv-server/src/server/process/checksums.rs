@@ -12,7 +12,7 @@
 
 use crc32c::crc32c;
 
-use crate::buffer;
+use crate::redis::buffer;
 
 /// The size of a checksum.
 pub(super) const BYTES: usize = 4;

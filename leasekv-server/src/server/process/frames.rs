@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 
 use super::checksums;
 pub(crate) use super::checksums::FrameError;
-use crate::encoding::{self, DecodeError};
 use crate::member::peers::former::removal_response;
 use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate, TimeReport};
 use crate::member::{Batch, forwarding};
+use crate::redis::encoding::{self, DecodeError};
 use crate::server::config::settings::read_address;
 use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;

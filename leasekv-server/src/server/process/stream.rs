@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 
 use super::system::{self, TcpStream};
-use crate::buffer;
+use crate::redis::buffer;
 
 /// The bounds for the bytes that are encrypted at once. Each write takes a system call, and rustls's default is the upper one.
 const MIN_TLS_BUFFER_BYTES: usize = 4 << 10;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use log::warn;
 
-use crate::line_limit::LineLimit;
+use crate::redis::line_limit::LineLimit;
 use leasekv::text::printable;
 
 #[derive(Debug, Default)]

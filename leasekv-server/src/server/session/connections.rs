@@ -12,7 +12,7 @@ use super::client::Client;
 use super::closings::Closings;
 use super::monitors::Monitors;
 use super::unsent::UnsentBytes;
-use crate::buffer::{shrink, spare_bytes};
+use crate::redis::buffer::{shrink, spare_bytes};
 use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 use crate::redis::rights::Users;
 use crate::server::process::liveness::Incoming;

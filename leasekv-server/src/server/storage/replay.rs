@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::identity::Identity;
-use crate::member::{ApplyObserver, Batch, Recovered, run_without_replies};
+use crate::member::{ApplyObserver, Batch, RaftKeys, Recovered, run_without_replies};
 use crate::redis::Keyspace;
 use crate::redis::keyspace::Shortage;
 use crate::redis::request_limits::ProcessMemory;
@@ -33,7 +33,7 @@ use marker::Marker;
 /// A keyspace that is being recovered from a directory.
 #[derive(Debug)]
 pub(crate) struct Replay<'m> {
-    keyspace: Keyspace,
+    keyspace: RaftKeys,
     /// The entries whose requests are dropped.
     skipped: BTreeSet<Index>,
     marker: Option<&'m mut Marker>,
@@ -49,7 +49,7 @@ pub(crate) struct Replay<'m> {
 
 impl<'m> Replay<'m> {
     fn new(keyspace: Keyspace) -> Replay<'m> {
-        let (skipped, through) = (BTreeSet::new(), Index(u64::MAX));
+        let (keyspace, skipped, through) = (RaftKeys(keyspace), BTreeSet::new(), Index(u64::MAX));
         Replay { keyspace, skipped, marker: None, began_at: None, through, loaded_bytes: 0, shortage: None }
     }
 
@@ -65,7 +65,7 @@ impl<'m> Replay<'m> {
 
     /// The keys, unless they have not fitted into memory.
     pub(crate) fn into_keyspace(self) -> Result<Keyspace, Shortage> {
-        self.shortage.map_or(Ok(self.keyspace), Err)
+        self.shortage.map_or(Ok(self.keyspace.0), Err)
     }
 
     /// Fails if the keys have not fitted into memory. The error names the end of the log, because an operator who drops
@@ -106,7 +106,11 @@ impl<'m> Replay<'m> {
     }
 
     pub(crate) fn finish(recovered: opening::Recovered<Batch, Replay<'_>>) -> Recovered {
-        Recovered { consensus: recovered.consensus, store: recovered.store.keyspace, attachment: recovered.attachment }
+        Recovered {
+            consensus: recovered.consensus,
+            store: recovered.store.keyspace.0,
+            attachment: recovered.attachment,
+        }
     }
 }
 
@@ -116,7 +120,7 @@ impl Restorable for Replay<'_> {
     }
 
     fn empty(&self) -> Self {
-        Replay { skipped: self.skipped.clone(), ..Replay::new(Restorable::empty(&self.keyspace)) }
+        Replay { skipped: self.skipped.clone(), ..Replay::new(self.keyspace.empty().0) }
     }
 
     fn load_part(&mut self, items: &[u8]) -> Result<(), String> {
@@ -126,11 +130,11 @@ impl Restorable for Replay<'_> {
 
 impl Recoverable<Batch> for Replay<'_> {
     fn ends_with_whole_item(items: &[u8]) -> bool {
-        Keyspace::ends_with_whole_item(items)
+        RaftKeys::ends_with_whole_item(items)
     }
 
     fn commit_index(attachment: &[u8]) -> Result<Option<Index>, String> {
-        Keyspace::commit_index(attachment)
+        RaftKeys::commit_index(attachment)
     }
 
     fn apply(&mut self, batch: &Batch) {

@@ -7,8 +7,8 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::connection::{Request, request};
-use crate::budget;
 use crate::redis::Keyspace;
+use crate::redis::hooks::BUDGET_SEED;
 use crate::simulation::coverage::{Case, Coverage};
 use crate::simulation::judge::read;
 
@@ -46,7 +46,7 @@ fn name(number: usize) -> String {
 
 /// Whether this is the error for a reply that is gone, in a run in which that may happen.
 pub(super) fn is_reply_gone(reply: &[u8]) -> bool {
-    budget::SEED.get().is_some() && reply.ends_with(b"has run, but its reply is no longer kept\r\n")
+    BUDGET_SEED.get().is_some() && reply.ends_with(b"has run, but its reply is no longer kept\r\n")
 }
 
 impl Retries {

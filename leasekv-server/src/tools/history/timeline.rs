@@ -24,7 +24,7 @@ use std::ops::ControlFlow::{self, Continue};
 use std::path::Path;
 
 use super::moment::UnixTime;
-use crate::member::{self, Batch};
+use crate::member::{self, Batch, RaftKeys};
 use crate::redis::keyspace::Clock;
 use crate::redis::{Keyspace, unpack};
 use crate::server::storage::history::HISTORY;
@@ -141,7 +141,7 @@ impl Timeline {
         self.files.read_snapshot(start.0, |item| {
             let RecoveredItem::Piece(piece) = item else { return Ok(()) };
             partial.extend_from_slice(piece);
-            if piece.len() != LEGACY_PIECE_BYTES || Keyspace::ends_with_whole_item(&partial) {
+            if piece.len() != LEGACY_PIECE_BYTES || RaftKeys::ends_with_whole_item(&partial) {
                 keys.load_chunk(&partial)?;
                 partial.clear();
             }
@@ -259,7 +259,7 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
             Logged::TruncateAfter(0) => self.drop_pending()?,
             Logged::TruncateAfter(index) => self.truncate_after(Index(index)),
             Logged::Metadata(ATTACHMENT_KEY, bytes) => {
-                self.commit(Keyspace::commit_index(bytes).ok().flatten().unwrap_or(Index::ZERO))?;
+                self.commit(RaftKeys::commit_index(bytes).ok().flatten().unwrap_or(Index::ZERO))?;
             }
             Logged::Flaw(flaw) => (self.visit)(Event::Flaw(flaw))?,
             _ => {}

@@ -122,10 +122,10 @@ fn the_page_lists_all_commands_for_members() {
     assert_eq!(listed.collect::<Vec<_>>(), offered);
 }
 
-/// Reads a private constant from the source. `module` is a path from the server's `src`. The value may be a number, a
+/// Reads a private constant from the source. `module` is a path from the server's `src`, or begins with `redis/`. The value may be a number, a
 /// product or a left shift, also as the usual value of a `Budget`.
 fn constant(module: &str, name: &str) -> usize {
-    let source = read(&format!("leasekv-server/src/{module}.rs"));
+    let source = read(&format!("leasekv-server/src/{module}.rs").replace("src/redis/", "redis/src/"));
     let (_, rest) = source.split_once(&format!("const {name}: ")).expect(name);
     let value = rest.split(['=', ';']).nth(1).expect(name);
     let value = value.trim_start_matches(" Budget { usual:").split(',').next().expect(name);

@@ -30,8 +30,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::budget::Budget;
 use crate::member::{ConnectionId, Member, Port, Viewers, WINDOW_US};
+use crate::redis::budget::Budget;
 use crate::redis::reply::Shape;
 use crate::redis::rights::{DEFAULT_USER, Requester, Rights, User};
 use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec, look_up, pack, unpack};

@@ -6,7 +6,7 @@
 
 use std::mem::take;
 
-use crate::buffer;
+use crate::redis::buffer;
 use crate::redis::database::with_prefix;
 use crate::redis::keyspace::{MAX_VALUE_BYTES, padding_bytes};
 use crate::redis::op::Op;

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 
 use super::channels::{changes_subscriptions, subscribes};
-use crate::budget::Budget;
+use crate::redis::budget::Budget;
 use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::op::Op;
 use crate::redis::{Error, Kind, Reply, Spec, find};
