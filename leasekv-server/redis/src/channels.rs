@@ -7,15 +7,16 @@
 //! members. To keep that cheap, it skips the patterns that have a pair of adjacent bytes which the channel's name lacks.
 
 use std::cell::LazyCell;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::glob::try_match;
+use super::glob::{matches, try_match};
 use super::op::Op;
 use super::packed::{pack, packed_capacity, unpack_next};
-use crate::buffer;
+use crate::{Error, Reply, buffer};
 
 /// The most work for matching a pattern, for each byte of the pattern and the channel's name. Only a pattern with more
 /// bytes than this behind a `*` can need more.
@@ -27,11 +28,11 @@ const MAX_NOTIFIED_BYTES: usize = 128 << 20;
 /// and its reserve can hold this much for one turn.
 pub const MIN_NOTIFIED_BYTES: usize = 16 << 20;
 
-/// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
+/// The most topics in [`Channels::take_changes`]. If it has that many, others may have changed too.
 pub const MAX_CHANGED: usize = 70_000;
 
 /// Maps each channel name or pattern to the IDs of the subscribed connections.
-pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
+type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 
 /// What a client can subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,7 +67,7 @@ impl ChannelKind {
         }
     }
 
-    pub fn topic(self, channel: &[u8]) -> Topic {
+    fn topic(self, channel: &[u8]) -> Topic {
         match self {
             ChannelKind::Ordinary => Topic::Channel(channel.to_vec()),
             ChannelKind::Shard => Topic::Shard(channel.to_vec()),
@@ -106,11 +107,11 @@ impl Messages {
 #[derive(Debug, Default)]
 pub struct Channels {
     /// The `SUBSCRIBE` subscribers, by channel name.
-    pub by_name: Subscribers,
+    pub(crate) by_name: Subscribers,
     /// The `PSUBSCRIBE` subscribers, by pattern.
-    pub by_pattern: Subscribers,
+    pub(crate) by_pattern: Subscribers,
     /// The `SSUBSCRIBE` subscribers, by channel name.
-    pub by_shard_name: Subscribers,
+    pub(crate) by_shard_name: Subscribers,
     /// Published messages that await delivery. Messages without subscribers are dropped.
     messages: Messages,
     /// The memory of the keyspace notifications among `messages`, in bytes.
@@ -122,17 +123,43 @@ pub struct Channels {
     /// How many of the last `messages` announce a new leader to Sentinel clients.
     pub announcements: usize,
     /// The topics whose number of subscribers has changed since the other members were told. `None` if they need not know.
-    pub changed: Option<BTreeSet<Topic>>,
+    changed: Option<BTreeSet<Topic>>,
     /// The numbers of subscribers at the other members, by member. None is 0. Each is paired with `needed_pairs`.
-    pub elsewhere: BTreeMap<u16, BTreeMap<Topic, (usize, u128)>>,
+    elsewhere: BTreeMap<u16, BTreeMap<Topic, (usize, u128)>>,
     /// The [`needed_pairs`] of the patterns in `by_pattern`.
     own_pairs: BTreeMap<Arc<[u8]>, u128>,
 }
 
 impl Channels {
-    /// Records that a client has subscribed to a topic, or has left it.
-    pub fn note_change(&mut self, topic: impl FnOnce() -> Topic) {
-        let topic = topic();
+    /// Subscribes a connection to a topic, unless it is subscribed. Returns the name, which all its subscribers share.
+    pub fn subscribe(&mut self, topic: Topic, connection: u64) -> Arc<[u8]> {
+        let mut entry = match self.subscribers_mut(&topic).entry(topic.name().into()) {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(entry) => entry.insert_entry(BTreeSet::new()),
+        };
+        entry.get_mut().insert(connection);
+        let name = Arc::clone(entry.key());
+        self.note_change(topic);
+        name
+    }
+
+    pub fn unsubscribe(&mut self, topic: Topic, connection: u64) {
+        let subscribers = self.subscribers_mut(&topic);
+        if subscribers.get_mut(topic.name()).is_some_and(|all| all.remove(&connection) && all.is_empty()) {
+            subscribers.remove(topic.name());
+        }
+        self.note_change(topic);
+    }
+
+    fn subscribers_mut(&mut self, topic: &Topic) -> &mut Subscribers {
+        match topic {
+            Topic::Channel(_) => &mut self.by_name,
+            Topic::Pattern(_) => &mut self.by_pattern,
+            Topic::Shard(_) => &mut self.by_shard_name,
+        }
+    }
+
+    fn note_change(&mut self, topic: Topic) {
         if let Topic::Pattern(pattern) = &topic {
             _ = match self.by_pattern.get_key_value(&**pattern) {
                 Some((shared, _)) => self.own_pairs.insert(Arc::clone(shared), needed_pairs(pattern)),
@@ -144,6 +171,21 @@ impl Channels {
         }
     }
 
+    /// From now on, remembers the topics whose number of subscribers changes, so that the other members can be told.
+    pub fn record_changes(&mut self) {
+        self.changed.get_or_insert_default();
+    }
+
+    /// Takes those topics; `None` if they are not recorded.
+    pub fn take_changes(&mut self) -> Option<BTreeSet<Topic>> {
+        self.changed.as_mut().map(std::mem::take)
+    }
+
+    /// The numbers of channels, patterns and shard channels that have subscribers at this member.
+    pub fn topic_counts(&self) -> [usize; 3] {
+        [&self.by_name, &self.by_pattern, &self.by_shard_name].map(BTreeMap::len)
+    }
+
     /// The topics that have subscribers at this member. Patterns come first, because each concerns many channels.
     pub fn topics(&self) -> impl Iterator<Item = Topic> {
         let channels = self.by_name.keys().map(|name| Topic::Channel(name.to_vec()));
@@ -152,7 +194,7 @@ impl Channels {
     }
 
     /// The subscribers at this member that have named a channel of this kind.
-    pub fn named(&self, kind: ChannelKind) -> &Subscribers {
+    fn named(&self, kind: ChannelKind) -> &Subscribers {
         match kind {
             ChannelKind::Ordinary => &self.by_name,
             ChannelKind::Shard => &self.by_shard_name,
@@ -160,16 +202,11 @@ impl Channels {
     }
 
     /// The channels that have subscribers at the other members, some of them repeatedly.
-    pub fn channels_elsewhere(&self, kind: ChannelKind) -> impl Iterator<Item = &[u8]> {
+    fn channels_elsewhere(&self, kind: ChannelKind) -> impl Iterator<Item = &[u8]> {
         self.elsewhere.values().flat_map(BTreeMap::keys).filter_map(move |topic| match (topic, kind) {
             (Topic::Channel(name), ChannelKind::Ordinary) | (Topic::Shard(name), ChannelKind::Shard) => Some(&name[..]),
             _ => None,
         })
-    }
-
-    /// The patterns that have subscribers at each other member, with their numbers.
-    pub fn patterns_elsewhere(&self) -> impl Iterator<Item = (&[u8], usize)> {
-        self.patterns_elsewhere_with(|_| true)
     }
 
     fn patterns_elsewhere_with(&self, has_pairs: impl Fn(u128) -> bool) -> impl Iterator<Item = (&[u8], usize)> {
@@ -189,7 +226,7 @@ impl Channels {
     }
 
     /// The number of a topic's subscribers at the other members.
-    pub fn count_elsewhere(&self, topic: &Topic) -> usize {
+    fn count_elsewhere(&self, topic: &Topic) -> usize {
         self.elsewhere.values().filter_map(|counts| Some(counts.get(topic)?.0)).sum()
     }
 
@@ -200,6 +237,45 @@ impl Channels {
             0 => counts.remove(&topic),
             _ => counts.insert(topic, (count.min(u32::MAX as usize), needed)),
         };
+    }
+
+    /// Forgets the subscribers at the other members that are gone.
+    pub fn forget_members(&mut self, mut is_gone: impl FnMut(u16) -> bool) {
+        self.elsewhere.retain(|member, _| !is_gone(*member));
+    }
+
+    /// Answers a subcommand of `PUBSUB`. With `is_everywhere`, the subscribers at the other members count, too.
+    pub fn answer_pubsub(&self, op: Op, args: &[&[u8]], is_everywhere: bool, reply: &mut Reply<'_>) {
+        let kind = ChannelKind::named_by(op);
+        match (op, &args[2..]) {
+            (Op::PubsubNumpat, _) => {
+                let others =
+                    self.patterns_elsewhere_with(|_| true).take_while(|_| is_everywhere).map(|(pattern, _)| pattern);
+                let others: BTreeSet<&[u8]> =
+                    others.filter(|pattern| !self.by_pattern.contains_key(*pattern)).collect();
+                reply.count(self.by_pattern.len() + others.len());
+            }
+            (Op::PubsubNumsub | Op::PubsubShardnumsub, names) => {
+                reply.array(2 * names.len());
+                for name in names {
+                    let topic = kind.topic(name);
+                    reply.bulk(name);
+                    reply.count(self.own_count(&topic) + if is_everywhere { self.count_elsewhere(&topic) } else { 0 });
+                }
+            }
+            (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
+            (_, pattern) => {
+                let names = self
+                    .named(kind)
+                    .keys()
+                    .map(|name| &**name)
+                    .chain(self.channels_elsewhere(kind).take_while(|_| is_everywhere));
+                let names: BTreeSet<&[u8]> =
+                    names.filter(|name| pattern.iter().all(|glob| matches(glob, name))).collect();
+                reply.array(names.len());
+                names.iter().for_each(|name| reply.bulk(name));
+            }
+        }
     }
 
     /// The number of clients at all members that get a message on `channel`.
@@ -278,6 +354,12 @@ impl Channels {
         self.missed.extend(receivers.into_iter().map(|number| (number, reason)));
     }
 
+    /// The other members whose subscribers are counted.
+    #[cfg(feature = "test-hooks")]
+    pub fn counted_members(&self) -> Vec<u16> {
+        self.elsewhere.keys().copied().collect()
+    }
+
     /// The length of the messages that await delivery.
     #[cfg(feature = "test-hooks")]
     pub fn message_bytes(&self) -> usize {
@@ -353,7 +435,7 @@ mod tests {
             0 => channels.by_pattern.remove(pattern),
             _ => channels.by_pattern.insert(pattern.into(), (0..count).collect()),
         };
-        channels.note_change(|| Topic::Pattern(pattern.to_vec()));
+        channels.note_change(Topic::Pattern(pattern.to_vec()));
     }
 
     #[test]

@@ -1,44 +1,77 @@
-//! The parts of Redis that need no server: requests, replies and the keyspace.
+//! Redis without a server: the protocol, the commands, the keyspace with its collections, and Lua. It is a part of
+//! `leasekv-server`, and is not offered to other projects.
 //!
-//! This module must not use consensus, sockets, clocks, threads, files or JSON. Its caller provides the time. The
-//! same requests in the same order result in the same keyspace on every member.
+//! The crate knows nothing of consensus, members or connections, and uses no sockets, clocks, threads or files. Its caller
+//! provides the time, and says how much memory is left. The same writes in the same order, at the same log times, give the
+//! same keyspace on every member and in every release.
 //!
-//! | module | contents |
+//! # Where to begin
+//!
+//! 1. A [`Parser`] splits a connection's bytes into requests, and [`look_up`] finds the [`Spec`] that describes one.
+//! 2. [`Keyspace::read`] answers a read into a [`Reply`].
+//! 3. A write is [packed](pack) for the log. When its entry is applied, [`Keyspace::set_clock`] advances the time, and
+//!    [`Keyspace::write`] runs it.
+//! 4. A script or a transaction first runs in a [trial](keyspace::trial), which is undone. The log gets its writes.
+//! 5. [`Keyspace::freeze`] makes a cheap copy, for a snapshot or a backup. [`Keyspace::load_chunk`] reads a snapshot.
+//!
+//! To see what a command does, find its row in `specs`, which names its handler in `keyspace/commands`.
+//!
+//! # Modules
+//!
+//! The modules with a link are the interface. Values, their storage and the encoding of snapshots are private, and so is
+//! what the old versions of the log do differently.
+//!
+//! | requests and replies | contents |
 //! | --- | --- |
 //! | [`parse`], `inline` | parses the requests on a connection |
+//! | [`reply`], `errors` | the encoding of replies, and the errors |
+//! | [`table`], `specs` | the description of a command, and the table of all commands |
+//! | [`op`] | the commands that need special handling |
+//! | `class` | whether a request is a read, a plain write, or needs a trial |
+//! | `about` | the replies to COMMAND and HELP |
+//! | [`rights`] | named users, and what they may do |
+//! | [`mod@slot`] | the slots of Redis Cluster |
+//!
+//! | in the log | contents |
+//! | --- | --- |
 //! | [`packed`] | the encoding of requests in the log and in snapshots |
-//! | `version` | what each version of the log's contents can do |
 //! | [`database`] | the databases, and the encoding of a request's database |
 //! | [`transaction`] | the encoding of a transaction |
-//! | `op` | the commands that need special handling |
-//! | [`table`], `specs` | the description of a command, and the table of all commands |
-//! | `class` | whether a request is a read, a plain write, or needs a trial |
-//! | `marks` | the encoding of the places and replies of forwarded requests in the log |
-//! | `rights` | named users, and what they may do |
-//! | `about` | the replies to COMMAND and HELP |
-//! | [`statistics`] | the counts and durations of commands, and the slow log |
-//! | [`reply`], [`errors`] | the encoding of replies, and the errors |
-//! | [`request_limits`] | the limits for the time and the memory of one request |
-//! | [`mod@slot`] | the slots of Redis Cluster |
-//! | [`script`] | runs scripts |
+//! | [`marks`] | the encoding of the places and replies of forwarded requests |
+//! | `version` | what each version of the log's contents can do |
+//!
+//! | running commands | contents |
+//! | --- | --- |
+//! | [`keyspace`] | the keyspace, and the commands that read and write it |
 //! | `types` | lists, hashes, sets, sorted sets and streams |
 //! | `sketch` | the values of HyperLogLog |
+//! | [`script`] | runs scripts |
 //! | [`channels`] | the subscribers of channels |
-//! | [`keyspace`] | the keyspace, and the commands that read and write it |
-//! | `number`, `glob` | parses numbers and patterns |
-//! | `shortest` | writes numbers as Redis 7.4 does |
+//! | [`request_limits`] | the limits for the time and the memory of one request |
+//! | [`statistics`] | the counts and durations of commands, and the slow log |
+//! | [`number`], [`glob`] | parses numbers and patterns |
+//! | `shortest`, `decimal` | writes numbers as Redis 7.4 does, and adds decimal numbers |
 //! | `rng` | random numbers for reads and scripts |
-//! | `decimal` | adds decimal numbers |
+//!
+//! | of general use | contents |
+//! | --- | --- |
+//! | `trie`, `rope` | an ordered map and a sequence that are cheap to copy |
+//! | [`budget`] | limits that the simulation lowers |
+//! | [`buffer`] | appends to large byte buffers |
+//! | [`encoding`] | short names for `postcard` |
+//! | [`line_limit`] | bounds the rate of the log's lines |
+//!
+//! The feature `test-hooks` adds the module `hooks`, for the server's tests.
 
-pub(crate) mod about;
+mod about;
 pub mod budget;
 pub mod buffer;
 pub mod channels;
-pub(crate) mod class;
+mod class;
 pub mod database;
 mod decimal;
 pub mod encoding;
-pub mod errors;
+mod errors;
 pub mod glob;
 #[cfg(any(test, feature = "test-hooks"))]
 pub mod hooks;
@@ -64,7 +97,7 @@ pub mod statistics;
 pub mod table;
 pub mod transaction;
 mod trie;
-pub mod types;
+mod types;
 mod version;
 
 pub use about::answer_command;

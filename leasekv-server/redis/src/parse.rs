@@ -3,6 +3,7 @@
 //! Requests are parsed like in Redis, and errors have the same text. If a request arrives in many pieces, the parser
 //! continues where it stopped, instead of starting again with each piece.
 
+use std::io;
 use std::ops::Range;
 
 use super::errors::Error;
@@ -294,6 +295,17 @@ fn protocol_error(what: &str) -> Error {
 fn find(bytes: &[u8], wanted: u8) -> Option<usize> {
     let found = bytes.iter().position(|&byte| byte == wanted || byte == 0)?;
     (bytes[found] == wanted).then_some(found)
+}
+
+/// Writes one request as a RESP array of bulk strings.
+pub fn request(words: &[&[u8]], to: &mut impl io::Write) -> io::Result<()> {
+    write!(to, "*{}\r\n", words.len())?;
+    for word in words {
+        write!(to, "${}\r\n", word.len())?;
+        to.write_all(word)?;
+        to.write_all(b"\r\n")?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

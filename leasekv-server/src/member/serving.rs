@@ -397,7 +397,7 @@ impl Member {
     /// must hold back the connection's writes and blocking requests until its earlier requests are answered.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.clients.open_standalone(connection);
-        self.keyspace().channels().changed.get_or_insert_default();
+        self.keyspace().channels().record_changes();
     }
 
     /// Starts, changes or stops `CLIENT TRACKING` for a client. The table of all tracked keys may take `max_bytes`.

@@ -105,8 +105,7 @@ fn miscount(Shared { connections, node, .. }: &Shared) -> Option<&'static str> {
     let clients = || connections.iter().filter_map(Connection::client);
     let buffered: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
     let (tracking, channels) = (node.member.tracking_stats(), node.member.keyspace().channels());
-    let subscribers = [&channels.by_name, &channels.by_pattern, &channels.by_shard_name];
-    let subscriptions: usize = subscribers.iter().flat_map(|it| it.values()).map(|it| it.len().max(1)).sum();
+    let subscriptions: usize = channels.topics().map(|it| channels.own_count(&it).max(1)).sum();
     let is_unanswered = clients().any(|it| it.waiting() > 0);
     let stats = node.member.stats();
     first_broken([
@@ -233,7 +232,7 @@ impl Cluster {
         let is_connected =
             |id: &u16| connections.iter().any(|it| matches!(it.remote, Remote::Member(from) if from.0 == *id));
         let before = &self.machines[index].duty.vigil.stale_counts;
-        let mut counted = Vec::from_iter(node.member.keyspace().channels().elsewhere.keys().copied());
+        let mut counted = node.member.keyspace().channels().counted_members();
         counted.retain(|id| !is_connected(id));
         let time = |id| before.get(&id).map_or(interval, |time| *time + interval);
         let stale = BTreeMap::from_iter(counted.into_iter().map(|id| (id, time(id))));

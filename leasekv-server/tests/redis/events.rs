@@ -1,8 +1,8 @@
 //! Compares the keyspace notifications of random commands with those of a real Redis.
 
-use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
 
+use leasekv_server::redis::channels::Topic;
 use leasekv_server::redis::transaction::SET_EVENTS;
 use leasekv_server::redis::{Keyspace, Protocol, Reply};
 use rand::SeedableRng;
@@ -47,7 +47,7 @@ pub(crate) fn compare_commands(redis: &Redis, sequences: u64, random_commands: i
         let has_groups = commands.iter().flatten().any(|word| word == b"xgroup");
         let mut keyspace = if has_groups { answers::before_7_4(seed) } else { Keyspace::latest(seed) };
         keyspace.set_time(now_ms());
-        keyspace.channels().by_pattern.insert(PATTERN.into(), BTreeSet::from([1]));
+        keyspace.channels().subscribe(Topic::Pattern(PATTERN.into()), 1);
         let set = [SET_EVENTS.name.as_bytes(), letters.as_bytes()];
         keyspace.write(&SET_EVENTS, &set, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
         // Without a log, a keyspace publishes no events of scripts and transactions. `ports` compares those.

@@ -1,9 +1,9 @@
 //! Compares with Redis 7.4 what it adds to older commands: a few options, consumers that empty polls create, and
 //! blocking commands in scripts. All else about these commands is compared with Redis 7.0.
 
-use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
 
+use leasekv_server::redis::channels::Topic;
 use leasekv_server::redis::transaction::SET_EVENTS;
 use leasekv_server::redis::{Keyspace, Protocol, Reply};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -81,7 +81,7 @@ pub(crate) fn compare(protocol: Protocol) {
         commands.extend(parse_commands(&["publish __key end"]));
         let mut keyspace = Keyspace::latest(seed);
         keyspace.set_time(now_ms());
-        keyspace.channels().by_pattern.insert(b"__key*"[..].into(), BTreeSet::from([1]));
+        keyspace.channels().subscribe(Topic::Pattern(b"__key*".into()), 1);
         let set = [SET_EVENTS.name.as_bytes(), b"KEA"];
         keyspace.write(&SET_EVENTS, &set, &mut Reply::new(protocol, &mut Vec::new()));
         let replies = both.redis.run(&commands);

@@ -5,7 +5,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | [`limits`] | the limits for keys, values and replies |
+//! | `limits` | the limits for keys, values and replies |
 //! | `storage` | the replicated state, and its snapshots |
 //! | `local` | the state that is this member's own |
 //! | `moment` | the time and the random numbers of a single request |
@@ -15,22 +15,26 @@
 //! | `observing` | records changed keys and the calls of scripts, on request |
 //! | `commands` | what each command does to a database |
 //! | `execution` | runs requests: single commands, transactions, scripts and trials |
+//! | `export` | writes a copy of the keys as the requests that restore them |
+//! | `digest` | hashes the keys of a copy |
 
 mod capacity;
 pub(super) mod commands;
 #[cfg(test)]
 mod dialogue_tests;
+mod digest;
 mod execution;
+mod export;
 #[cfg(test)]
 mod field_tests;
-pub mod limits;
+pub(crate) mod limits;
 mod local;
 mod moment;
 pub mod observing;
 #[cfg(test)]
 mod packing_tests;
 mod reclaiming;
-pub mod room;
+pub(crate) mod room;
 #[cfg(test)]
 mod size_tests;
 mod storage;
@@ -41,7 +45,8 @@ mod token_tests;
 
 pub use capacity::Shortage;
 pub use clock::Clock;
-pub use commands::streams;
+pub(crate) use commands::streams;
+pub use digest::DigestedKey;
 pub use execution::attempt::GiveUp;
 pub use execution::padding_bytes;
 pub use execution::prefetch::PREFETCHED_REQUESTS;
@@ -52,7 +57,9 @@ pub use execution::{outcome, trial, waiting};
 pub use frozen::Frozen;
 pub(crate) use limits::MAX_TOKEN_BYTES;
 pub use limits::MAX_VALUE_BYTES;
-pub use storage::{clock, events, frozen};
+pub use room::COPIES_OF_A_WRITE;
+pub(crate) use storage::frozen;
+pub use storage::{clock, events};
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, MutexGuard, PoisonError};

@@ -99,12 +99,7 @@ impl SlowLog {
         }
     }
 
-    /// Answers a subcommand of `SLOWLOG`.
-    pub(crate) fn answer(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        self.answer_for(true, spec, args, reply);
-    }
-
-    /// Like [`answer`](Self::answer). Operators' entries exist only if the caller `is_operator`.
+    /// Answers a subcommand of `SLOWLOG`. Operators' entries exist only if the caller `is_operator`.
     pub fn answer_for(&mut self, is_operator: bool, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         let is_visible = |entry: &&Entry| is_operator || entry.is_public;
         let visible = self.entries.iter().filter(is_visible);

@@ -23,7 +23,7 @@ mod hash;
 mod list;
 mod packing;
 pub(super) mod pending;
-pub mod rows;
+pub(crate) mod rows;
 mod sequence;
 mod size;
 mod sorted_set;
@@ -46,7 +46,7 @@ pub(super) use text::Text;
 
 /// A value of any type other than string.
 #[derive(Clone, Debug)]
-pub enum Collection {
+pub(crate) enum Collection {
     List(List),
     Hash(Hash),
     Set(Set),

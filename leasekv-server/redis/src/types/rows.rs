@@ -53,7 +53,7 @@ impl Collection {
     }
 
     /// Creates an empty collection from its type tag in a snapshot, such as `l` for a list. `None` for an unknown tag.
-    pub fn from_type_tag(tag: &[u8]) -> Option<Collection> {
+    pub(crate) fn from_type_tag(tag: &[u8]) -> Option<Collection> {
         Some(match tag {
             b"l" => Collection::List(List::default()),
             b"e" => Collection::Set(Set::default()),
@@ -104,14 +104,14 @@ impl Collection {
 }
 
 /// A list of Redis command arguments.
-pub type Words = Vec<Vec<u8>>;
+pub(crate) type Words = Vec<Vec<u8>>;
 
 /// Converts a collection from a snapshot to the Redis command that recreates it. `tag` is the letter for the
 /// collection's type, which must not be a stream. `rows` are the encoded elements.
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
 /// The TTLs of its fields need further commands: see [`field_deadline`].
-pub fn restore_command(tag: &[u8], rows: &[&[u8]]) -> Decoded<(&'static [u8], Vec<Words>)> {
+pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> Decoded<(&'static [u8], Vec<Words>)> {
     Ok(match tag {
         b"h" => {
             let mut fields: Vec<HashRow> =
@@ -128,13 +128,13 @@ pub fn restore_command(tag: &[u8], rows: &[&[u8]]) -> Decoded<(&'static [u8], Ve
 }
 
 /// The name and the deadline of the field in a hash's `row`; `None` if it has no TTL.
-pub fn field_deadline(row: &[u8]) -> Option<(&[u8], u64)> {
+pub(crate) fn field_deadline(row: &[u8]) -> Option<(&[u8], u64)> {
     let ((name, ..), deadline_ms) = hash_row(row).ok()?;
     Some((name, deadline_ms?))
 }
 
 /// If a stream's `row` is an entry that XNACK has released, a value that sorts such rows in the order of their release.
-pub fn release_order(row: &[u8]) -> Option<impl Ord + use<>> {
+pub(crate) fn release_order(row: &[u8]) -> Option<impl Ord + use<>> {
     match postcard::from_bytes(row) {
         Ok(Row::Released { turn, .. }) => Some(turn),
         _ => None,
@@ -144,7 +144,7 @@ pub fn release_order(row: &[u8]) -> Option<impl Ord + use<>> {
 /// Builds the Redis requests that restore one encoded `row` of the stream `key`, such as an entry or a consumer group.
 ///
 /// `is_first` marks the stream's first row. `to_unix_ms` converts stored times to Unix milliseconds.
-pub fn restore_stream_requests(
+pub(crate) fn restore_stream_requests(
     key: &[u8],
     row: &[u8],
     is_first: bool,

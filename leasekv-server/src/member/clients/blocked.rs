@@ -105,19 +105,10 @@ use super::idle::IdleTimers;
 use super::replies::Replies;
 use super::request::{ConnectionId, Packed, Submitted};
 use super::waiters::{Position, Queue, State, Supply, Waiter, Waiters};
-use crate::redis::database::split_prefix;
-use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, Scope, has_destination};
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Group, Keyspace, Spec, unpack};
+use crate::redis::{Error, Group, Keyspace, unpack};
 use leasekv::consensus::{Index, Time};
-
-/// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
-/// begin with a database prefix, such as `#1` for database 1.
-pub(crate) fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
-    let has_option = || XreadArgs::parse(split_prefix(args).1).is_ok_and(|reading| reading.timeout.is_some());
-    spec.may_block() && (spec.properties.group != Group::Stream || has_option())
-}
 
 /// How a new pop begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

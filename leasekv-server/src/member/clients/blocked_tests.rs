@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::blocked::{Admission, SkipCheck, may_wait};
+use super::blocked::{Admission, SkipCheck};
 use super::claims::Claim;
 use super::connections::Clients;
+use super::may_wait;
 use super::replies::Outgoing;
 use super::request::{ConnectionId, Packed, Submitted, packed};
 use super::served::Pop;

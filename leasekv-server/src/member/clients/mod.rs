@@ -41,7 +41,7 @@ pub(crate) mod tracking;
 mod unconfirmed;
 mod waiters;
 
-pub(crate) use blocked::may_wait;
+pub(crate) use crate::redis::keyspace::waiting::may_wait;
 pub(super) use blocked::{Admission, Blocked, SkipCheck};
 pub use claims::Claim;
 pub(super) use connections::{Clients, RequestPath};

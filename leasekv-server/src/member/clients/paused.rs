@@ -16,10 +16,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::blocked::may_wait;
 use super::request::{ConnectionId, Packed, Submitted, packed};
 use crate::redis::Kind;
 use crate::redis::budget::Budget;
+use crate::redis::keyspace::waiting::may_wait;
 
 /// The bytes of replies that a connection gets in one turn before its reads are paused. Only the simulation lowers the
 /// limit from `usual`, as far as `least`.

@@ -323,7 +323,7 @@ impl Forwarding {
                     self.stale_counts.note_list(from);
                 }
                 let mut channels = core.keyspace().channels();
-                channels.elsewhere.retain(|member, _| !is_whole || *member != from.0);
+                channels.forget_members(|member| is_whole && member == from.0);
                 counts.into_iter().for_each(|(count, topic)| channels.set_count(from.0, topic, count));
             }
         }
@@ -355,7 +355,7 @@ impl Forwarding {
 
     /// Drops the state of members that have left the cluster, and recomputes `is_linked`.
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
-        core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
+        core.keyspace().channels().forget_members(|member| !peers.knows(Id(member)));
         let is_unreachable = |peer| peers.link(peer) == LinkState::Unreachable;
         self.stale_counts.expire(core.now(), is_unreachable, &mut core.keyspace().channels());
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));

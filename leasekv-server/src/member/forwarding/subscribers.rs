@@ -78,7 +78,7 @@ impl StaleCounts {
     pub(super) fn expire(&mut self, now: Time, is_unreachable: impl Fn(Id) -> bool, channels: &mut Channels) {
         let has_ended = |peer: &Id| self.hung_up.contains(peer) && is_unreachable(*peer);
         for (peer, _) in self.until.extract_if(.., |peer, until| *until <= now || has_ended(peer)) {
-            channels.elsewhere.remove(&peer.0);
+            channels.forget_members(|member| member == peer.0);
         }
         self.hung_up.retain(|peer| self.until.contains_key(peer));
     }
@@ -133,7 +133,7 @@ impl SentCounts {
         channels: &mut Channels,
         outbox: &mut Vec<(Id, Message)>,
     ) {
-        let Some(changed) = channels.changed.as_mut().map(take) else {
+        let Some(changed) = channels.take_changes() else {
             return;
         };
         let was_truncated = self.is_truncated;
@@ -211,7 +211,7 @@ mod tests {
     impl Sender {
         fn with(numbers: Range<usize>) -> Sender {
             let mut sender = Sender::default();
-            sender.channels.changed = Some(BTreeSet::new());
+            sender.channels.record_changes();
             sender.set(numbers.clone(), true);
             assert_eq!(sender.turn(0), [(true, numbers.len().min(1_024))]);
             sender
@@ -236,10 +236,9 @@ mod tests {
         fn set(&mut self, numbers: Range<usize>, is_subscribed: bool) {
             for name in numbers.map(|number| format!("{number:4032}").into_bytes()) {
                 match is_subscribed {
-                    true => self.channels.by_name.insert(name[..].into(), [1].into()),
-                    false => self.channels.by_name.remove(&name[..]),
-                };
-                self.channels.note_change(|| Topic::Channel(name));
+                    true => _ = self.channels.subscribe(Topic::Channel(name), 1),
+                    false => self.channels.unsubscribe(Topic::Channel(name), 1),
+                }
             }
         }
     }

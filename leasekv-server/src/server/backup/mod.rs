@@ -7,7 +7,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`requests`] | converts a snapshot of the keyspace to requests |
+//! | [`requests`] | a backup under way, and the limit for their number |
 //! | `label` | says when and from where a backup was made |
 //! | `seal` | adds the count and the checksum |
 //! | `reading` | reads a backup, and verifies that it is complete and unmodified |

@@ -276,9 +276,9 @@ mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
 
-    use super::super::requests::request;
     use super::super::seal::Sealer;
     use super::*;
+    use crate::redis::parse::request;
 
     /// The requests for three keys. Some words look like parts of requests.
     fn requests() -> Vec<u8> {

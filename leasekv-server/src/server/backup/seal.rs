@@ -9,7 +9,7 @@ use std::io::{self, Write};
 
 use ring::digest::{Context, SHA256};
 
-use super::requests::request;
+use crate::redis::parse::request;
 
 /// The command of the first and the last request. No other request has it.
 pub(super) const COMMAND: &[u8] = b"ECHO";

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::server::backup::requests::request;
+use crate::redis::parse::request;
 
 /// The first bytes of a TLS alert record, which a TLS server sends when it receives plain text.
 const TLS_ALERT: &[u8] = &[21, 3];

@@ -35,7 +35,7 @@ use super::{client_budget, slots};
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES, may_wait};
 use crate::redis::budget::Budget;
 use crate::redis::database::with_prefix;
-use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
+use crate::redis::keyspace::COPIES_OF_A_WRITE;
 use crate::redis::op::Op;
 use crate::redis::request_limits::{ALWAYS_ALLOWED_BYTES, Threshold};
 use crate::redis::rights::Denial;

@@ -2,7 +2,7 @@
 
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
+use crate::redis::keyspace::COPIES_OF_A_WRITE;
 use crate::simulation::pick;
 
 /// The memory that admission control reckons with for each argument of a request.

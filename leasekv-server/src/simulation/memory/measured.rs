@@ -6,7 +6,7 @@ use std::time::Duration;
 use allocation_counter::measure;
 
 use crate::member::Options;
-use crate::redis::keyspace::room::COPIES_OF_A_WRITE;
+use crate::redis::keyspace::COPIES_OF_A_WRITE;
 use crate::server::config::options::GivenOptions;
 use crate::server::config::settings::{Purpose, Settings};
 use crate::server::event_loop::{Phase, Ports, SIGNALS, Server};

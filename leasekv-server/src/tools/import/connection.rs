@@ -12,7 +12,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use super::error::Error;
 use super::report::MAX_SHOWN_BYTES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
-use crate::server::backup::requests::request;
+use crate::redis::parse::request;
 use crate::server::outbound::remote::{ErrorReply, RequestError};
 pub(super) use crate::server::outbound::resp::Value;
 use crate::server::outbound::resp::{Client, Limits};

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use super::test_servers::{Scripted, assert_has, options, printed};
-use crate::server::backup::requests::request;
+use crate::redis::parse::request;
 use crate::server::backup::seal::Sealer;
 
 const STRING: &str = "TYPE k => string; STRLEN => :1; GETRANGE => v";

@@ -29,7 +29,7 @@ pub(super) mod selecting;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod sorting;
-pub mod streams;
+pub(crate) mod streams;
 pub(crate) mod strings;
 pub(crate) mod tables;
 

@@ -21,6 +21,14 @@ use crate::specs::Group;
 use crate::table::{Handler, Kind, Spec};
 use crate::types::{List, SortedSet, Stream};
 
+/// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
+/// begin with a database prefix, such as `#1` for database 1.
+#[inline]
+pub fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
+    let has_option = || XreadArgs::parse(split_prefix(args).1).is_ok_and(|reading| reading.timeout.is_some());
+    spec.may_block() && (spec.properties.group != Group::Stream || has_option())
+}
+
 /// A key's database number and hash.
 pub type KeyId = (usize, u64);
 /// The hash of a consumer group's name. Requests other than `XREADGROUP` count as a group with the empty name.

@@ -12,12 +12,12 @@
 //! | `known_scripts` | the scripts that all members know |
 //! | `libraries` | the libraries of functions |
 //! | [`events`] | keyspace notifications |
-//! | [`frozen`] | immutable copies for snapshots, and their encoding |
+//! | `frozen` | immutable copies for snapshots, and their encoding |
 
 pub mod clock;
 pub(super) mod databases;
 pub mod events;
-pub mod frozen;
+pub(crate) mod frozen;
 pub(super) mod item;
 pub(super) mod items;
 mod journal;

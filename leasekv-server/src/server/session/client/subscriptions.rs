@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::member::Member;
-use crate::redis::channels::{Subscribers, Topic};
+use crate::redis::channels::Topic;
 
 /// The channels and patterns to which a client has subscribed.
 #[derive(Debug, Default)]
@@ -29,22 +29,8 @@ impl Subscriptions {
     /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
     pub(crate) fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
         let mut all = member.keyspace().channels();
-        self.channels.iter().for_each(|name| leave(&mut all.by_name, name, connection_id));
-        self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));
-        self.channels.iter().for_each(|name| all.note_change(|| Topic::Channel(name.to_vec())));
-        self.patterns.iter().for_each(|name| all.note_change(|| Topic::Pattern(name.to_vec())));
-        self.shard_channels.iter().for_each(|name| leave(&mut all.by_shard_name, name, connection_id));
-        self.shard_channels.iter().for_each(|name| all.note_change(|| Topic::Shard(name.to_vec())));
-    }
-}
-
-/// Removes the connection with the ID `number` from the subscribers of `name`. Also removes `name` if that was its last
-/// subscriber.
-pub(crate) fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
-    if let Some(numbers) = subscribers.get_mut(name)
-        && numbers.remove(&number)
-        && numbers.is_empty()
-    {
-        subscribers.remove(name);
+        self.channels.iter().for_each(|name| all.unsubscribe(Topic::Channel(name.to_vec()), connection_id));
+        self.patterns.iter().for_each(|name| all.unsubscribe(Topic::Pattern(name.to_vec()), connection_id));
+        self.shard_channels.iter().for_each(|name| all.unsubscribe(Topic::Shard(name.to_vec()), connection_id));
     }
 }

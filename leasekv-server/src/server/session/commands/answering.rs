@@ -118,7 +118,7 @@ pub(super) fn answer(
             channels::run(caller, spec, &args[1..], shared)?;
         }
         Op::PubsubChannels | Op::PubsubNumpat | Op::PubsubNumsub | Op::PubsubShardchannels | Op::PubsubShardnumsub => {
-            caller.reply(|reply| channels::run_pubsub(spec, args, is_standalone, shared, reply));
+            caller.reply(|reply| shared.keyspace().channels().answer_pubsub(spec.op, args, is_standalone, reply));
         }
         Op::ScriptExists | Op::ScriptFlush | Op::ScriptKill | Op::ScriptLoad => scripts::answer(caller, args, shared),
 

@@ -14,12 +14,10 @@ use std::sync::Arc;
 use super::caller::Caller;
 use super::sentinel;
 use crate::redis::channels::{ChannelKind, Topic};
-use crate::redis::glob::matches;
 use crate::redis::op::Op;
 use crate::redis::{Error, Protocol, Reply, Spec};
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
-use crate::server::session::client::subscriptions::leave;
 use crate::server::session::connections::{Connection, Connections, Remote, SHORT_BYTES, mark_dirty};
 use crate::server::session::shared::Shared;
 use leasekv::id::Id;
@@ -70,10 +68,10 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
     let mut registry = shared.keyspace().channels();
     // Each reply has the number of the client's subscriptions. As in Redis, channels and patterns are counted together,
     // and shard channels separately. `others` is the part of that number which this command cannot change.
-    let (others, subscribed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.op {
-        Op::Subscribe | Op::Unsubscribe => (patterns.len(), channels, &mut registry.by_name, Topic::Channel),
-        Op::Psubscribe | Op::Punsubscribe => (channels.len(), patterns, &mut registry.by_pattern, Topic::Pattern),
-        _ => (0, shard_channels, &mut registry.by_shard_name, Topic::Shard),
+    let (others, subscribed, topic): (_, _, fn(_) -> _) = match spec.op {
+        Op::Subscribe | Op::Unsubscribe => (patterns.len(), channels, Topic::Channel),
+        Op::Psubscribe | Op::Punsubscribe => (channels.len(), patterns, Topic::Pattern),
+        _ => (0, shard_channels, Topic::Shard),
     };
     let mut replies = Vec::new();
     if subscribes(spec.op) {
@@ -95,10 +93,9 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
             return Err(Error::constant("OOM the server has no memory left for more subscriptions"));
         }
         for name in names {
-            let name = Arc::<[u8]>::from(*name);
+            let name = registry.subscribe(topic(name.to_vec()), caller.connection_id);
             if subscribed.insert(name.clone()) {
                 *bytes += name.len() + OVERHEAD_BYTES;
-                subscribers.entry(name.clone()).or_default().insert(caller.connection_id);
             }
             replies.push((Some(name), subscribed.len() + others));
         }
@@ -110,15 +107,14 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
         for name in removed {
             if subscribed.remove(&name) {
                 *bytes -= name.len() + OVERHEAD_BYTES;
-                leave(subscribers, &name, caller.connection_id);
             }
+            registry.unsubscribe(topic(name.to_vec()), caller.connection_id);
             replies.push((Some(name), subscribed.len() + others));
         }
         if replies.is_empty() {
             replies.push((None, others));
         }
     }
-    replies.iter().flat_map(|(name, _)| name).for_each(|name| registry.note_change(|| topic(name.to_vec())));
     caller.client.reply_in_any_mode(caller.output, |reply| {
         for (name, count) in replies {
             reply.push(3);
@@ -128,40 +124,6 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
         }
     });
     Ok(())
-}
-
-/// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
-pub(super) fn run_pubsub(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
-    let (registry, kind) = (shared.keyspace().channels(), ChannelKind::named_by(spec.op));
-    match (spec.op, &args[2..]) {
-        (Op::PubsubNumpat, _) => {
-            let others = registry.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
-            let others: BTreeSet<&[u8]> =
-                others.filter(|pattern| !registry.by_pattern.contains_key(*pattern)).collect();
-            reply.count(registry.by_pattern.len() + others.len());
-        }
-        (Op::PubsubNumsub | Op::PubsubShardnumsub, names) => {
-            reply.array(2 * names.len());
-            for name in names {
-                let topic = kind.topic(name);
-                reply.bulk(name);
-                reply.count(
-                    registry.own_count(&topic) + if is_standalone { registry.count_elsewhere(&topic) } else { 0 },
-                );
-            }
-        }
-        (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
-        (_, pattern) => {
-            let names = registry
-                .named(kind)
-                .keys()
-                .map(|name| &**name)
-                .chain(registry.channels_elsewhere(kind).take_while(|_| is_standalone));
-            let names: BTreeSet<&[u8]> = names.filter(|name| pattern.iter().all(|glob| matches(glob, name))).collect();
-            reply.array(names.len());
-            names.iter().for_each(|name| reply.bulk(name));
-        }
-    }
 }
 
 /// Publishes Sentinel's failover messages, which inform the subscribed clients that a new leader has replaced the

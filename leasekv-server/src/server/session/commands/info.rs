@@ -198,9 +198,10 @@ fn stats(shared: &Shared, to: &mut Lines) {
     to.add("evicted_keys", 0);
     to.add("keyspace_hits", statistics.hits.get());
     to.add("keyspace_misses", statistics.misses.get());
-    to.add("pubsub_channels", channels.by_name.len());
-    to.add("pubsub_patterns", channels.by_pattern.len());
-    to.add("pubsubshard_channels", channels.by_shard_name.len());
+    let [named, patterns, shard_named] = channels.topic_counts();
+    to.add("pubsub_channels", named);
+    to.add("pubsub_patterns", patterns);
+    to.add("pubsubshard_channels", shard_named);
     to.add("latest_fork_usec", 0);
     to.add("total_forks", 0);
     let tracking = node.member.tracking_stats();

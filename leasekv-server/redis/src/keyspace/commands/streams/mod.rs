@@ -22,7 +22,7 @@ mod blocks;
 pub(crate) mod entries;
 pub(crate) mod groups;
 pub(crate) mod info;
-pub mod reading;
+pub(crate) mod reading;
 pub(crate) mod references;
 
 const INVALID_ID: Error = Error::constant("ERR Invalid stream ID specified as stream command argument");

@@ -17,7 +17,7 @@ use crate::types::stream::{EntryId, Group};
 use crate::types::{Entry, Stream, Text};
 
 /// The arguments of XREAD or XREADGROUP.
-pub struct XreadArgs<'a> {
+pub(crate) struct XreadArgs<'a> {
     /// The names of the group and the consumer; `None` for XREAD.
     pub(crate) group_and_consumer: Option<(&'a [u8], &'a [u8])>,
     pub(crate) count: usize,
@@ -25,13 +25,13 @@ pub struct XreadArgs<'a> {
     pub(crate) min_idle_ms: Option<u64>,
     needs_acknowledgement: bool,
     /// The value of the option BLOCK.
-    pub timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) keys: &'a [&'a [u8]],
     ids: &'a [&'a [u8]],
 }
 
 impl<'a> XreadArgs<'a> {
-    pub fn parse(args: &'a [&'a [u8]]) -> Result<XreadArgs<'a>, Error> {
+    pub(crate) fn parse(args: &'a [&'a [u8]]) -> Result<XreadArgs<'a>, Error> {
         XreadArgs::parse_in(args, LogVersion::LATEST)
     }
 
