@@ -1,14 +1,16 @@
 # From the top of the repository: docker build -f leasekv-server/packaging/Dockerfile -t leasekv .
 FROM rust:1-bookworm AS build
+# If this fails, build-server says so, and builds without a profile.
+RUN rustup component add llvm-tools || true
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package leasekv-server
+RUN program=$(leasekv-server/packaging/build-server) && cp "$program" /leasekv-server
 
 FROM debian:bookworm-slim
 # `import rediss://...` needs the public authorities.
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*
 RUN useradd --system --uid 999 --user-group leasekv && install -d -o leasekv -g leasekv /data
-COPY --from=build /source/target/release/leasekv-server /usr/bin/
+COPY --from=build /leasekv-server /usr/bin/
 COPY LICENSE leasekv-server/NOTICES.txt /usr/share/doc/leasekv-server/
 # Options after the image's name override this file.
 RUN mkdir /etc/leasekv && printf 'data = /data\nlisten = 0.0.0.0:6379\n' >/etc/leasekv/server.conf

@@ -5,10 +5,11 @@
 //! | PART | what it measures |
 //! | --- | --- |
 //! | `replicas` | writes, beside a Valkey with two replicas |
-//! | `uses` | locks, a rate limiter, transactions and BullMQ, beside those three Valkeys |
+//! | `uses` | locks, a rate limiter, transactions, `SET`, `GET` and BullMQ, beside those three Valkeys |
 //! | `uses-alone` | the same with one server each, in pipelines |
 //! | `ports` | `GET`, `SET` and a script at each port, with and without pipelines, beside `BENCH_RELEASE` |
 //! | `no-ops` | writes that change nothing, beside reads; contended locks and other writes, beside `BENCH_RELEASE` |
+//! | `untrained` | workloads that the training for the profile leaves out, beside `BENCH_RELEASE` |
 //! | `groups` | each group of commands at a follower, in scripts, and with TLS and a user, beside Valkey |
 //! | `standalone` | pipelines and job queues at the standalone port, beside one Valkey |
 //! | `reads` | quorum reads at each port, beside reads by the lease and one Valkey |
@@ -23,12 +24,13 @@
 //! | `aging` | the memory of a cluster whose data is replaced again and again |
 //!
 //! - SECONDS is the length of each measurement (default 2). For `pauses`, it is the number of rounds.
-//! - The variable `BENCH_SERVER` names a leasekv-server to measure in place of the one that Cargo builds.
+//! - The variable `BENCH_SERVER` names a leasekv-server to measure in place of the one that Cargo builds, such as the
+//!   profiled one from `packaging/build-server`. Give an absolute path.
 //! - The variable `BENCH_RELEASE` names a second leasekv-server, which most parts then measure beside the first.
 //! - The variable `BENCH_ONLY` selects the shapes, the rows of `groups`, or the events of `pauses`, whose names contain its text.
 //!
 //! This program starts and stops the servers. They use free ports of 127.0.0.1 and temporary directories. It needs
-//! `valkey-server` in `PATH`, and for `groups`, `standalone`, `reads` and `tradeoffs` also `redis-benchmark`.
+//! `valkey-server` in `PATH`, and for `groups`, `standalone`, `reads`, `untrained` and `tradeoffs` also `redis-benchmark`.
 //!
 //! Other processes may disturb a measurement. So the systems take turns in several rounds, and the results are medians.
 //! All systems get the same load, on connections to their leader unless a row names a follower.
@@ -59,6 +61,7 @@ mod steady;
 mod syncs;
 mod systems;
 mod table;
+mod untrained;
 mod uses;
 
 use std::process::ExitCode;
@@ -68,13 +71,14 @@ use replicas::Part;
 use systems::Kind;
 
 /// The parts that also run without Valkey. Those that compare with it then use Redis.
-const PARTS: [(&str, Part); 10] = [
+const PARTS: [(&str, Part); 11] = [
     ("outage", |_| outage::measure()),
     ("startup", |_| startup::measure()),
     ("standalone", standalone::pipelines),
     ("reads", reads::measure),
     ("ports", uses::at_each_port),
     ("no-ops", no_ops::measure),
+    ("untrained", untrained::measure),
     ("tradeoffs", standalone::tradeoffs),
     ("shapes", |_| shapes::measure()),
     ("aging", |_| aging::measure()),
@@ -100,7 +104,7 @@ fn main() -> ExitCode {
     }
     let is_wanted = |name: &str| parts.iter().any(|part| part == name);
     let duration = Duration::from_secs_f64(seconds);
-    println!("Rounds of {seconds} s, {}", load_average());
+    println!("{}: rounds of {seconds} s, {}", Kind::Leasekv.program(), load_average());
     for (_, part) in PARTS.iter().filter(|(name, _)| is_wanted(name)) {
         println!("{}", part(duration));
     }

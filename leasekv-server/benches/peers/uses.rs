@@ -1,4 +1,5 @@
-//! The parts `uses` and `uses-alone`: locks, a rate limiter, transactions and BullMQ, beside as many Valkeys as there are members.
+//! The parts `uses` and `uses-alone`: locks, a rate limiter, transactions, `SET`, `GET` and BullMQ, beside as many Valkeys
+//! as there are members.
 //! The part `ports`: some of these at each port, beside an earlier release.
 
 use std::collections::VecDeque;
@@ -93,7 +94,7 @@ pub(crate) fn query<T: FromRedisValue>(system: &System, words: &[&str]) -> T {
 /// The requests per second, and the processor time for one in microseconds.
 pub(crate) fn run(system: &mut System, usage: Use, load: &Load, address: Address) -> [f64; 2] {
     let hashes: [String; 2] = [RELEASE, LIMIT].map(|script| query(system, &["SCRIPT", "LOAD", script]));
-    let waits_for_replica = matches!(system.kind, Kind::ValkeyReplicated(_));
+    let waits_for_replica = matches!(system.kind, Kind::ValkeyReplicated(_)) && !matches!(usage, Use::Get);
     let measured = system.load_with(load, address, || {
         Box::new(Client { usage, hashes: hashes.clone(), waits_for_replica, held_lock: None, awaited: VecDeque::new() })
     });
@@ -107,10 +108,15 @@ fn compare(kind: Kind, peer: Kind, pipeline: u64, duration: Duration) -> Table {
         results.add(what, &rates, "");
         results.add("  processor time of all servers for one, µs", &times, "");
     };
-    let load = Load { connections: 64, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
-    for (what, usage) in
-        [("locks", Use::Lock), ("rate limiter", Use::Limiter), ("MULTI INCR EXPIRE EXEC", Use::Transaction)]
-    {
+    // All have the same keys. `SET` comes after the counters, and leaves the values for `GET`.
+    for (what, usage, pipeline) in [
+        ("locks", Use::Lock, pipeline),
+        ("rate limiter", Use::Limiter, pipeline),
+        ("MULTI INCR EXPIRE EXEC", Use::Transaction, pipeline),
+        ("SET", Use::Set, pipeline),
+        ("GET", Use::Get, 16),
+    ] {
+        let load = Load { connections: 64, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
         let figures = take_turns(systems, ROUNDS, |_, system| run(system, usage, &load, System::leader_address));
         add(&format!("{what}, pipelines of {pipeline}: requests/s"), figures);
     }
