@@ -299,11 +299,11 @@ fn find(bytes: &[u8], wanted: u8) -> Option<usize> {
 
 /// Writes one request as a RESP array of bulk strings.
 pub fn request(words: &[&[u8]], to: &mut impl io::Write) -> io::Result<()> {
-    write!(to, "*{}\r\n", words.len())?;
+    let mut digits = itoa::Buffer::new();
+    let mut write = |parts: &[&[u8]]| parts.iter().try_for_each(|part| to.write_all(part));
+    write(&[b"*", digits.format(words.len()).as_bytes(), b"\r\n"])?;
     for word in words {
-        write!(to, "${}\r\n", word.len())?;
-        to.write_all(word)?;
-        to.write_all(b"\r\n")?;
+        write(&[b"$", digits.format(word.len()).as_bytes(), b"\r\n", word, b"\r\n"])?;
     }
     Ok(())
 }

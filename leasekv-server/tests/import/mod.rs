@@ -3,6 +3,7 @@
 //! The source is Debian's `redis-server`. Some tests use a later [`Release`].
 
 mod contents;
+mod costs;
 mod evidence;
 mod failures;
 mod fields;
@@ -20,6 +21,7 @@ use libtest_mimic::Trial;
 
 use crate::needs::{Need, slow, trials};
 use crate::redis::releases::Release;
+use costs::*;
 use evidence::*;
 use failures::*;
 use following::*;
@@ -35,6 +37,9 @@ pub(crate) fn trials() -> Vec<Trial> {
     all.extend(trials!(
         redis,
         [
+            a_small_key_takes_few_commands,
+            rare_types_and_ttls_among_many_like_keys_are_copied,
+            mixed_types_cause_no_errors_at_the_source,
             an_import_that_is_cut_off_does_not_fill_the_source,
             a_lost_connection_is_closed_by_the_import_or_by_its_advice,
             missing_room_rights_and_limits_are_named_before_the_copy,

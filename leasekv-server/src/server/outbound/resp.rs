@@ -116,9 +116,9 @@ pub(crate) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<
 }
 
 /// A byte stream to a server, with or without TLS.
-pub(crate) trait Wire: Read + Write {}
+pub(crate) trait Wire: Read + Write + Send {}
 
-impl<T: Read + Write> Wire for T {}
+impl<T: Read + Write + Send> Wire for T {}
 
 pub(crate) struct Client {
     wire: BufReader<Box<dyn Wire>>,

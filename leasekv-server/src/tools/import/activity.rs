@@ -63,13 +63,17 @@ impl Activity {
     }
 }
 
+/// Reads a count, such as `expires=`, from a line of `INFO keyspace` such as `db0:keys=3,expires=0,subexpiry=0`.
+pub(super) fn keyspace_count(info: &Value, database: usize, name: &str) -> Option<u64> {
+    info.info(&format!("db{database}"))?.split(',').find_map(|it| it.strip_prefix(name)?.parse().ok())
+}
+
 /// Lower and upper bounds on the number of keys in `database` that cannot expire, from a reply to `INFO keyspace`.
 ///
 /// A hash without a TTL of its own still disappears when all its fields expire. The reply counts the hashes with field
 /// TTLs, but does not say how many of them also have a TTL of their own, and so only a range is known.
 pub(super) fn persistent_keys(info: &Value, database: usize) -> RangeInclusive<u64> {
-    let line = info.info(&format!("db{database}")).unwrap_or_default();
-    let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0);
+    let count = |name| keyspace_count(info, database, name).unwrap_or(0);
     let most = count("keys=").saturating_sub(count("expires="));
     most.saturating_sub(count("subexpiry=").max(count("keys_with_volatile_items=")))..=most
 }

@@ -101,19 +101,16 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
     report.begin("copied", total_keys(&databases).filter(|_| !source.selection().has_patterns()));
     let mut written = WrittenKeys::new();
     for database in databases {
-        let mut scan = Scan::new(database.number);
-        while let Some(mut names) = source.link.next_keys(&mut scan)? {
-            names.retain(|name| source.selection().matches(name));
-            let count = names.len();
-            if writer.is_continuing() {
-                names = comparing::differences(source, writer, database, names, Depth::Compare, |_| ())?
-                    .into_keys()
-                    .collect();
+        if writer.is_continuing() {
+            let mut scan = Scan::new(database.number);
+            while let Some(names) = source.next_page(database, &mut scan)? {
+                let differing = comparing::differences(source, writer, database, names, Depth::Whole, |_| ())?;
+                copy_keys(source, writer, database, differing.into_keys().collect(), |_| true)?;
             }
+        } else {
             // A scan may return a key twice, so the target may have it already.
-            let is_continuing = writer.is_continuing();
-            copy_keys(source, writer, database, names, |name| written.insert(database.into, name) || is_continuing)?;
-            report.advance(count, 0);
+            let mut may_exist = |name: &[u8]| written.insert(database.into, name);
+            source.read_ahead(database, |events, _| copy(events, database.into, writer, &mut may_exist))?;
         }
     }
     writer.drain()?;
@@ -130,27 +127,7 @@ pub(super) fn copy_keys(
     names: Vec<Vec<u8>>,
     mut may_exist: impl FnMut(&[u8]) -> bool,
 ) -> Result<(), Error> {
-    let mut strings = Vec::new();
-    let read = source.read(database, names, Depth::Copy, |event| match event {
-        Event::Begin(key) => match may_exist(&key.name) && key.kind != Kind::String {
-            true => writer.write(database.into, &key.name, &[b"DEL", &key.name]),
-            false => Ok(()),
-        },
-        // Collect short strings without a TTL, to write them together with `MSET`.
-        Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
-            if key.expiry_ms.is_none() && writer.fits_mset(database.into, &key.name, &text) =>
-        {
-            strings.extend([key.name.clone(), text]);
-            Ok(())
-        }
-        event => copy(event, database.into, writer),
-    });
-    // An eviction makes the read fail. The source may no longer have the strings that were already read, so they are
-    // written despite the error.
-    if read.is_ok() || source.eviction.has_happened {
-        writer.set_all(database.into, &strings)?;
-    }
-    read
+    source.read(database, names, Depth::Whole, |events, _| copy(events, database.into, writer, &mut may_exist))
 }
 
 /// A Bloom filter, with one hash function, of the keys that were written. A false positive only costs a needless `DEL`.
@@ -174,19 +151,39 @@ impl WrittenKeys {
     }
 }
 
-fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), Error> {
-    match event {
+fn copy(
+    mut events: Vec<Event>,
+    database: usize,
+    writer: &mut Writer,
+    may_exist: &mut impl FnMut(&[u8]) -> bool,
+) -> Result<(), Error> {
+    // Short strings are written together with `MSET`. That comes first, because their TTLs must follow it.
+    let mut strings = Vec::new();
+    events.retain_mut(|event| match event {
+        Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
+            if writer.fits_mset(database, &key.name, text) =>
+        {
+            strings.extend([key.name.clone(), std::mem::take(text)]);
+            false
+        }
+        _ => true,
+    });
+    writer.set_all(database, &strings)?;
+    events.into_iter().try_for_each(|event| match event {
+        Event::Begin(key) if may_exist(&key.name) && key.kind != Kind::String => {
+            writer.write(database, &key.name, &[b"DEL", &key.name])
+        }
         Event::Begin(_) => Ok(()),
-        Event::Part(key, query, part) => copy_part(key, &query.step, part, database, writer),
+        Event::Part(key, query, part) => copy_part(&key, &query.step, part, database, writer),
         // Set the TTL last. Otherwise the key could expire between two parts, and the later parts would recreate it
         // without a TTL.
         Event::End(key) => match key.expiry_ms {
             Some(expiry_ms) => writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], expiry_ms),
             None => Ok(()),
         },
-        Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, name, &[b"DEL", name]),
-        Event::Failed { name, failure: Failure::Unsupported(reason), .. } => writer.give_up(database, name, &reason),
-    }
+        Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, &name, &[b"DEL", &name]),
+        Event::Failed { name, failure: Failure::Unsupported(reason), .. } => writer.give_up(database, &name, &reason),
+    })
 }
 
 fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut Writer) -> Result<(), Error> {
@@ -225,7 +222,7 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
             let (last_id, added, deleted) = (it.last_id.text(), it.added.to_string(), it.max_deleted.text());
             write(&[b"XSETID", name, &last_id, b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", &deleted])
         }
-        (_, Part::Words(_) | Part::Length(_) | Part::Pending(_)) => Ok(()),
+        (_, Part::Words(_) | Part::Pending(_)) => Ok(()),
     }
 }
 

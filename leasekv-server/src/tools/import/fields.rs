@@ -122,8 +122,6 @@ pub(super) fn have_same_ttls(fields: &[Field], reply: &Value, arrival: Arrival) 
 /// What the comparison of one hash has counted.
 #[derive(Default)]
 pub(super) struct Tally {
-    /// Whether the target lacks the key. This does not count as a difference if all fields have expired.
-    pub is_missing: bool,
     pub source_length: i64,
     /// The target's `HLEN`, which is read before the fields.
     pub target_length: i64,

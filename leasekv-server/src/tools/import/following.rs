@@ -150,15 +150,13 @@ impl Follower<'_, '_> {
         report.begin(if is_empty { "copied and compared" } else { "compared" }, total);
         for database in databases {
             let mut scan = Scan::new(database.number);
-            while let Some(mut names) = self.mirror.source.link.next_keys(&mut scan)? {
-                names.retain(|name| selection.matches(name));
+            while let Some(mut names) = self.mirror.source.next_page(database, &mut scan)? {
                 let page = names.clone();
                 if !is_empty {
-                    names = self.mirror.compare(database, names, Depth::Compare)?.into_keys().collect();
+                    names = self.mirror.compare(database, names, Depth::Whole)?.into_keys().collect();
                 }
                 self.mirror.refresh(database, names)?;
                 self.mirror.source.note_page(database, &page, &mut scan)?;
-                report.advance(page.len(), 0);
                 self.drain_names_if_many()?;
             }
             self.mirror.tracking.sync()?;
@@ -367,7 +365,7 @@ impl Follower<'_, '_> {
         let names = self.mirror.tracking.peek();
         for database in self.mirror.databases()? {
             for page in pages(names.clone()) {
-                let differing = not_expiring(self.mirror.compare(database, page.clone(), Depth::Compare)?);
+                let differing = not_expiring(self.mirror.compare(database, page.clone(), Depth::Whole)?);
                 let Mirror { source, writer, .. } = &mut self.mirror;
                 let missing = comparing::only_at_target(source, writer, (Some(database.number), database.into), page)?;
                 let deleted = missing.into_iter().filter_map(|(name, is_expiring)| (!is_expiring).then_some(name));
@@ -521,7 +519,7 @@ mod tests {
             assert_eq!(it.find_rewritten(&[3], before)?, None);
             source.set("TYPE => hash; INFO => expired_subkeys:1");
             assert_eq!(it.find_rewritten(&[], before)?, None);
-            for rules in ["TYPE => string; GETRANGE => w", "TYPE => none"] {
+            for rules in ["TYPE => string; GETRANGE => w", "TYPE => none; EXISTS => :0"] {
                 source.set(rules);
                 assert_eq!(it.find_change()?, source_key);
             }
@@ -546,7 +544,7 @@ mod tests {
             let text = follow(STRING, "", |it, [source, target]| {
                 target.set("EXISTS => :0");
                 it.refresh(vec![b"k".to_vec()])?;
-                source.set("TYPE => none");
+                source.set("TYPE => none; EXISTS => :0");
                 target.set(&format!("0: SCAN => [0 [{name}]]"));
                 it.mirror.source.eviction.suspected_loss = suspected_loss;
                 it.find_surplus()

@@ -52,7 +52,7 @@ pub(super) struct Link<'a, D> {
     pub dialer: D,
     connection: Option<Connection>,
     /// How long failures may go on without any progress.
-    timeout: Duration,
+    pub timeout: Duration,
     /// The time of the first failure since the last progress.
     failing_since: Option<Instant>,
     /// The reasons for failures that were already printed.
@@ -177,15 +177,28 @@ impl<'a, D: Dialer> Link<'a, D> {
         Ok(is_cut)
     }
 
-    /// Like [`ask`](Self::ask), for one request.
-    pub(super) fn ask_one(&mut self, database: usize, words: &[&[u8]]) -> Result<Value, Error> {
-        let (mut requests, mut found) = (Requests::default(), Value::Null);
-        requests.push(words);
-        self.ask(database, &requests, |_, reply, _| {
-            found = reply;
+    /// Like [`ask`](Self::ask), but returns all replies. Use it only if they are short, or few.
+    pub(super) fn ask_all(&mut self, database: usize, requests: &Requests) -> Result<Vec<(Value, Arrival)>, Error> {
+        let mut replies = Vec::with_capacity(requests.len());
+        self.ask(database, requests, |_, reply, arrival| {
+            replies.push((reply, arrival));
             Ok(())
         })?;
-        Ok(found)
+        Ok(replies)
+    }
+
+    /// Returns the reply to `COMMAND name` for each name.
+    pub(super) fn ask_each(&mut self, database: usize, command: &[u8], names: &[Vec<u8>]) -> Result<Vec<Value>, Error> {
+        let mut requests = Requests::default();
+        names.iter().for_each(|name| requests.push(&[command, name]));
+        Ok(self.ask_all(database, &requests)?.into_iter().map(|(reply, _)| reply).collect())
+    }
+
+    /// Like [`ask`](Self::ask), for one request.
+    pub(super) fn ask_one(&mut self, database: usize, words: &[&[u8]]) -> Result<Value, Error> {
+        let mut requests = Requests::default();
+        requests.push(words);
+        Ok(self.ask_all(database, &requests)?.remove(0).0)
     }
 
     /// Returns the next page of a scan, without duplicates; `None` at the end. A later page may repeat a key. `COUNT`

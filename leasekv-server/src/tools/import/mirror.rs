@@ -130,7 +130,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
         self.writer.drain()?;
         self.give_up_refused()?;
         self.given_up.extend(copied.iter().filter(|name| self.report.is_lost(database.into, name)).cloned());
-        let differing = self.compare(database, copied, Depth::Compare)?;
+        let differing = self.compare(database, copied, Depth::Whole)?;
         self.tracking.add(not_expiring(differing));
         Ok(())
     }

@@ -5,7 +5,8 @@
 //!
 //! 1. It stores a *marker* in the target. This key records the progress, so that an interrupted import can be
 //!    continued.
-//! 2. It lists the source's keys with `SCAN`, reads each value in parts, and writes the parts to the target.
+//! 2. It lists the source's keys with `SCAN`, reads each value in parts, and writes the parts to the target. Without
+//!    `--follow`, a second thread reads ahead, here and in the next step.
 //! 3. It compares both sides. With `--follow`, it keeps copying changed keys in *rounds*, until the operator asks it to
 //!    finish.
 //! 4. It deletes the marker, if both sides are equal.

@@ -11,12 +11,11 @@
 //! on both, so the [comparison](super::comparing) uses them too. Times are on the *import's clock*, which is this
 //! process's [monotonic clock](super::connection::now_ms).
 
-use std::num::NonZeroUsize;
+use std::sync::Arc;
 
 use super::connection::{Requests, Value};
 use super::fields::{self, Field, TtlCommand};
 use super::link::Arrival;
-use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::outbound::remote::ErrorReply;
 
 /// The maximum size of a part of a string. Parts of collections aim for this size, but can exceed it.
@@ -25,7 +24,7 @@ pub(super) const PART_BYTES: usize = 256 << 10;
 const FIRST_COUNT: usize = 128;
 /// The number of elements in the first part of a collection whose size is unknown.
 const FIRST_COUNT_IF_UNMEASURED: usize = 8;
-/// An allowance for an integer reply, or for the RESP framing of a reply.
+/// An allowance for a TTL in a reply, or for the RESP framing of a reply.
 const SPARE_BYTES: usize = 32;
 /// The maximum number of elements that one request asks for.
 const MAX_COUNT: usize = 10_000;
@@ -67,7 +66,7 @@ pub(super) enum Kind {
 impl Kind {
     /// The `SAMPLES` argument of `MEMORY USAGE`: a number of elements, or of nodes for a list or stream. Each sample
     /// costs the source time. Sets and hashes are stored in random order, so a smaller sample is representative.
-    fn samples(self) -> usize {
+    pub(super) fn samples(self) -> usize {
         if matches!(self, Kind::Set | Kind::Hash) { 1_000 } else { 10_000 }
     }
 
@@ -75,6 +74,18 @@ impl Kind {
     /// This assumes at least 256 bytes per node of a list or stream, and 16 bytes per element of other types.
     fn sampled_bytes(self) -> usize {
         self.samples() * if matches!(self, Kind::List | Kind::Stream) { 256 } else { 16 }
+    }
+
+    /// The command that reads [`Key::length`]. It fails for a key of another type.
+    pub(super) fn length_command(self) -> &'static [u8] {
+        match self {
+            Kind::String => b"STRLEN",
+            Kind::List => b"LLEN",
+            Kind::Set => b"SCARD",
+            Kind::Hash => b"HLEN",
+            Kind::SortedSet => b"ZCARD",
+            Kind::Stream => b"XLEN",
+        }
     }
 
     /// Parses a reply to `TYPE`.
@@ -98,6 +109,8 @@ pub(super) struct Key {
     pub kind: Kind,
     /// When it expires, on the import's clock.
     pub expiry_ms: Option<i64>,
+    /// The number of a string's bytes or of a collection's elements, unless the source refuses to report it.
+    pub length: Option<usize>,
     /// The length of a string, or the memory that a collection takes at the source, if that is known.
     pub bytes: Option<usize>,
     /// Whether `bytes` comes from all elements, and not from a sample.
@@ -105,29 +118,13 @@ pub(super) struct Key {
 }
 
 impl Key {
+    pub(super) fn new(name: Bytes, kind: Kind, length: Option<usize>) -> Key {
+        Key { name, kind, expiry_ms: None, length, bytes: None, is_measured_whole: false }
+    }
+
     /// Whether a sample may have missed large elements.
     pub(super) fn may_be_larger(&self) -> bool {
         self.kind != Kind::String && self.bytes > Some(self.kind.sampled_bytes())
-    }
-
-    pub(super) fn ask_length(&self, to: &mut Requests) {
-        let command: &[u8] = match self.kind {
-            Kind::String => b"STRLEN",
-            Kind::List => b"LLEN",
-            Kind::Set => b"SCARD",
-            Kind::Hash => b"HLEN",
-            Kind::SortedSet => b"ZCARD",
-            Kind::Stream => b"XLEN",
-        };
-        to.push(&[command, &self.name]);
-    }
-
-    /// Adds the request for [`bytes`](Self::bytes).
-    pub(super) fn ask_size(&self, to: &mut Requests) {
-        match self.kind {
-            Kind::String => to.push(&[b"STRLEN", &self.name]),
-            _ => to.push(&[b"MEMORY", b"USAGE", &self.name, b"SAMPLES", self.kind.samples().to_string().as_bytes()]),
-        }
     }
 }
 
@@ -148,10 +145,6 @@ pub(super) enum Step {
     /// The TTLs of the set members that the previous step has read. The target has no such TTLs, so a set with one
     /// cannot be copied.
     MemberTtls(Vec<Bytes>),
-    /// The length of a long string, to check it against the target's limit for values.
-    StringLength,
-    /// The number of elements in a collection.
-    Length,
     Groups,
     Consumers {
         group: Bytes,
@@ -174,7 +167,6 @@ pub(super) enum Part {
     /// group's consumers.
     Words(Vec<Bytes>),
     Fields(Vec<Field>),
-    Length(i64),
     Groups(Vec<Group>),
     Pending(Vec<Pending>),
     /// IDs with their fields and values.
@@ -193,7 +185,7 @@ impl Part {
             Part::Groups(all) => all.iter().map(|it| size(&it.name)).sum(),
             Part::Pending(all) => all.iter().map(|it| it.consumer.as_ref().map_or(size_of::<Bytes>(), size)).sum(),
             Part::Entries(all) => all.iter().flat_map(|it| &it.1).map(size).sum(),
-            Part::Length(_) | Part::Counters(_) => size_of::<Part>(),
+            Part::Counters(_) => size_of::<Part>(),
         }
     }
 }
@@ -254,7 +246,13 @@ impl Failure {
         }
     }
 
-    fn unsupported(reason: &str) -> Failure {
+    /// Classifies a reply to `TYPE` that is no [`Kind`].
+    pub(super) fn of_type(reply: &Value) -> Failure {
+        let Value::Text(kind) = reply else { return Failure::of(reply) };
+        Failure::Unsupported(format!("its type {} is not supported", kind.escape_ascii()))
+    }
+
+    pub(super) fn unsupported(reason: &str) -> Failure {
         Failure::Unsupported(reason.to_owned())
     }
 }
@@ -272,16 +270,16 @@ impl Query {
     pub(super) fn encode(&self, key: &Key, to: &mut Requests) {
         let (mut first, mut second) = (itoa::Buffer::new(), itoa::Buffer::new());
         let (name, count) = (&key.name[..], self.count);
-        let mut range = |command: &[u8], from: usize, count: usize, rest: &[&[u8]]| {
+        let mut range = |command: &[u8], from: usize, count: usize, has_scores: bool| {
             let (from, last) = (first.format(from).as_bytes(), second.format(from + count - 1).as_bytes());
-            to.push(&[&[command, name, from, last], rest].concat());
+            to.push(&[command, name, from, last, b"WITHSCORES"][..if has_scores { 5 } else { 4 }]);
         };
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(count).as_bytes();
         match &self.step {
-            Step::String(from) => range(b"GETRANGE", *from, self.part_bytes, &[]),
-            Step::List(from) => range(b"LRANGE", *from, count, &[]),
-            Step::SortedSet(from) => range(b"ZRANGE", *from, count, &[b"WITHSCORES"]),
+            Step::String(from) => range(b"GETRANGE", *from, self.part_bytes, false),
+            Step::List(from) => range(b"LRANGE", *from, count, false),
+            Step::SortedSet(from) => range(b"ZRANGE", *from, count, true),
             Step::Set { cursor } => to.push(&[b"SSCAN", name, cursor, b"COUNT", digits]),
             Step::Hash { cursor } => to.push(&[b"HSCAN", name, cursor, b"COUNT", digits]),
             Step::FieldTtls(timing, names) => fields::request(&[timing.command(), name], names, |it| to.push(it)),
@@ -290,8 +288,6 @@ impl Query {
                 let start = [&b"SPTTL"[..], name, b"MEMBERS", count].into_iter();
                 to.push(&Vec::from_iter(start.chain(members.iter().map(Vec::as_slice))));
             }
-            Step::StringLength => to.push(&[b"STRLEN", name]),
-            Step::Length => key.ask_length(to),
             Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
             Step::Consumers { group } => to.push(&[b"XINFO", b"CONSUMERS", name, group]),
             Step::Pending { group, from } => to.push(&[b"XPENDING", name, group, &from.text(), b"+", digits]),
@@ -323,10 +319,6 @@ impl Query {
                 }
             }
             Step::FieldTtls(..) | Step::MemberTtls(_) => unreachable!("its reading handles TTLs"),
-            Step::StringLength if reply.integer() > Some(MAX_VALUE_BYTES as i64) => {
-                return Err(Failure::unsupported("its value has more than 16 MiB"));
-            }
-            Step::StringLength | Step::Length => (Part::Length(or_failure(reply.integer(), &reply)?), None),
             Step::Groups => {
                 let mut groups = each(reply, |it| or_failure(group(&it), &it))?;
                 groups.sort_unstable();
@@ -412,11 +404,8 @@ fn counters(info: &Value) -> Option<Counters> {
 /// How much of a value is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Depth {
-    /// Everything that a copy needs.
-    Copy,
-    /// Like `Copy`, plus the length of each collection.
-    Compare,
-    /// Like `Compare`, but without the entries of streams. `--follow` uses this to poll consumer groups for changes.
+    Whole,
+    /// Without the entries of streams. `--follow` uses this to poll consumer groups for changes.
     Groups,
 }
 
@@ -435,13 +424,8 @@ pub(super) struct ReadOptions {
 pub(super) struct Reading {
     /// A stack of the remaining steps. The last element is the next step.
     steps: Vec<Step>,
-    kind: Kind,
-    /// See [`Key::bytes`].
-    bytes: Option<usize>,
-    is_measured_whole: bool,
-    /// The number of elements, if it was read.
-    length: Option<NonZeroUsize>,
-    /// An upper bound on the share of `bytes` that a stream's consumer groups take. It is 0 until the groups are read.
+    pub key: Arc<Key>,
+    /// An upper bound on the share of [`Key::bytes`] that a stream's consumer groups take. It is 0 until the groups are read.
     group_bytes: usize,
     /// The average size of the elements in the last part.
     recent_bytes: usize,
@@ -456,8 +440,8 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub(super) fn new(&Key { kind, bytes, is_measured_whole, .. }: &Key, options: ReadOptions) -> Reading {
-        let mut steps = match kind {
+    pub(super) fn new(key: Key, options: ReadOptions) -> Reading {
+        let steps = match key.kind {
             Kind::String => vec![Step::String(0)],
             Kind::List => vec![Step::List(0)],
             Kind::SortedSet => vec![Step::SortedSet(0)],
@@ -468,25 +452,10 @@ impl Reading {
             // entries only while the target's stream is empty.
             Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
         };
-        let is_large = bytes > Some(PART_BYTES);
-        // Read the length first if the comparison needs it, or if it helps to choose the size of the parts.
-        if kind != Kind::String && (options.depth != Depth::Copy || is_large || bytes > Some(kind.sampled_bytes())) {
-            steps.push(Step::Length);
-        }
-        let count = if is_large { 1 } else { bytes.map_or(FIRST_COUNT_IF_UNMEASURED, |_| FIRST_COUNT) };
-        Reading {
-            steps,
-            kind,
-            bytes,
-            is_measured_whole,
-            length: None,
-            group_bytes: 0,
-            recent_bytes: 0,
-            count,
-            first_count: count,
-            fields: Vec::new(),
-            options,
-        }
+        let is_large = key.bytes > Some(PART_BYTES);
+        let count = if is_large { 1 } else { key.bytes.map_or(FIRST_COUNT_IF_UNMEASURED, |_| FIRST_COUNT) };
+        let key = Arc::new(key);
+        Reading { steps, key, group_bytes: 0, recent_bytes: 0, count, first_count: count, fields: Vec::new(), options }
     }
 
     /// Removes and returns the next query, which aims for a reply of at most `part_bytes`. `None` at the end of the
@@ -498,7 +467,8 @@ impl Reading {
     /// An upper bound on the size of the collection from which the next query reads elements; 0 if it reads none.
     /// `None` if the size is unknown, or was estimated from a sample.
     pub(super) fn max_collection_bytes(&self) -> Option<usize> {
-        let is_short = self.length.is_some_and(|length| length.get() <= self.kind.samples());
+        let Key { kind, length, bytes, is_measured_whole, .. } = *self.key;
+        let is_short = length.is_some_and(|length| (1..=kind.samples()).contains(&length));
         match self.steps.last() {
             Some(
                 Step::List(_)
@@ -507,7 +477,7 @@ impl Reading {
                 | Step::Hash { .. }
                 | Step::Entries(_)
                 | Step::Counters,
-            ) => self.bytes.filter(|bytes| self.is_measured_whole || is_short || *bytes <= self.kind.sampled_bytes()),
+            ) => bytes.filter(|bytes| is_measured_whole || is_short || *bytes <= kind.sampled_bytes()),
             _ => Some(0),
         }
     }
@@ -520,7 +490,8 @@ impl Reading {
     /// The mean size of an element, after subtracting `other_bytes` from the value's size. 0 if the size or the length
     /// is unknown.
     fn mean_bytes(&self, other_bytes: usize) -> usize {
-        self.bytes.zip(self.length).map_or(0, |(bytes, length)| bytes.saturating_sub(other_bytes) / length)
+        let bytes = self.key.bytes.unwrap_or(0).saturating_sub(other_bytes);
+        bytes.checked_div(self.key.length.unwrap_or(0)).unwrap_or(0)
     }
 
     /// Returns the mean size of the elements. The largest element is at least that large, so the source needs that much
@@ -536,13 +507,12 @@ impl Reading {
     pub(super) fn max_reply_bytes(&self, query: &Query) -> Option<usize> {
         match &query.step {
             Step::String(from) => {
-                Some(self.bytes.unwrap_or(usize::MAX).saturating_sub(*from).min(query.part_bytes) + SPARE_BYTES)
+                Some(self.key.bytes.unwrap_or(usize::MAX).saturating_sub(*from).min(query.part_bytes) + SPARE_BYTES)
             }
-            Step::StringLength | Step::Length => Some(SPARE_BYTES),
             Step::FieldTtls(_, names) | Step::MemberTtls(names) => Some(names.len() * SPARE_BYTES),
             // A few elements may make up most of a collection, so assume that the reply has all of it. The factor 2
             // allows for RESP being less compact than the stored value.
-            _ => Some(self.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
+            _ => Some(self.key.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
         }
     }
 
@@ -559,7 +529,7 @@ impl Reading {
 
     /// Processes the reply to the last query, and schedules the steps that follow from it. Returns the part that was
     /// read. Returns `None` if the query must be repeated with fewer elements, if the TTLs of the fields must be read
-    /// first, if it was for the TTLs of members, or if the source has refused to report a length that is not needed.
+    /// first, or if it was for the TTLs of members.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
         if let Step::FieldTtls(timing, names) = &query.step {
             let expiries = or_failure(fields::numbers(&reply, names.len()), &reply)?;
@@ -575,13 +545,6 @@ impl Reading {
         // about a stream's pending entries.
         let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes(0) };
         let fitting = query.part_bytes / element_bytes.max(mean_bytes).max(1);
-        // The source may refuse a command such as `LLEN`. Only the comparison of sets and hashes depends on the length,
-        // so the refusal is ignored for other types.
-        if matches!((&query.step, &reply), (Step::Length, Value::Error(_)))
-            && !matches!(self.kind, Kind::Set | Kind::Hash)
-        {
-            return Ok(None);
-        }
         // The reply exceeded our size limit and was discarded. Ask again for fewer elements.
         if reply == Value::LongReply && self.count > 1 {
             self.count = fitting.max(1);
@@ -605,14 +568,9 @@ impl Reading {
             return Ok(None);
         }
         match (&query.step, &part) {
-            // The string may be longer than its first part. Check its length before reading the rest.
-            (Step::String(0), Part::String(text)) if !self.is_done() || self.bytes > Some(text.len()) => {
-                self.steps.push(Step::StringLength);
-            }
             (Step::Set { .. }, Part::Words(members)) if self.options.member_ttls && !members.is_empty() => {
                 self.steps.push(Step::MemberTtls(members.clone()));
             }
-            (Step::Length, &Part::Length(length)) => self.length = length.try_into().ok().and_then(NonZeroUsize::new),
             (Step::Consumers { .. }, _) => self.group_bytes = self.group_bytes.saturating_add(part.bytes()),
             (_, Part::Groups(groups)) => {
                 for Group { name, consumers, pending, .. } in groups {
@@ -635,16 +593,16 @@ mod tests {
     use crate::tools::import::test_servers::value;
 
     fn key(kind: Kind, bytes: Option<usize>) -> Key {
-        Key { name: b"k".into(), kind, expiry_ms: None, bytes, is_measured_whole: false }
+        Key { bytes, ..Key::new(b"k".into(), kind, None) }
     }
 
     /// The requests that read `key` in parts of 1,000 bytes, given each reply and its size, and then any failure.
-    fn requests(key: &Key, replies: Vec<(Value, usize)>) -> Vec<String> {
-        let mut reading = Reading::new(key, ReadOptions { field_ttls: None, member_ttls: false, depth: Depth::Copy });
+    fn requests(key: Key, replies: Vec<(Value, usize)>) -> Vec<String> {
+        let mut reading = Reading::new(key, ReadOptions { field_ttls: None, member_ttls: false, depth: Depth::Whole });
         let (mut replies, mut lines) = (replies.into_iter(), Vec::new());
         while let Some(query) = reading.next_query(1_000) {
             let mut encoded = Requests::default();
-            query.encode(key, &mut encoded);
+            query.encode(&reading.key, &mut encoded);
             lines.push(Vec::from_iter(String::from_utf8_lossy(encoded.get(0)).lines().step_by(2).skip(1)).join(" "));
             let Some((reply, bytes)) = replies.next() else { break };
             let arrival = Arrival { at_ms: 0, read_at_ms: 0, clock_offset_ms: 0, bytes };
@@ -661,7 +619,7 @@ mod tests {
 
     #[test]
     fn each_part_begins_after_the_last_and_its_size_follows_the_replies() {
-        let read = |kind, bytes, replies| requests(&key(kind, bytes), replies).join(", ");
+        let read = |kind, bytes, replies| requests(key(kind, bytes), replies).join(", ");
         assert_eq!(
             read(
                 Kind::List,
@@ -679,7 +637,7 @@ mod tests {
             assert_eq!(read(kind, Some(100), replies), format!("{command} k 0 COUNT 128, {command} k 7 COUNT 10"));
         }
         assert_eq!(read(Kind::List, Some(256 << 10), Vec::new()), "LRANGE k 0 127");
-        assert_eq!(read(Kind::List, Some((256 << 10) + 1), vec![(value(":9"), 1)]), "LLEN k, LRANGE k 0 0");
+        assert_eq!(read(Kind::List, Some((256 << 10) + 1), Vec::new()), "LRANGE k 0 0");
         let group = value("[[name g last-delivered-id 0-0 consumers :0 pending :8]]");
         let replies =
             [group, list("[1-18446744073709551615 c :0 :1]", 8), list("a", 0), list("[3-4 [f v]]", 8), list("a", 0)];
@@ -690,13 +648,9 @@ mod tests {
     }
 
     #[test]
-    fn a_string_may_have_16_mib() {
-        let read = |length: i64| {
-            let replies = [Value::Text(vec![0; 1_000]), Value::Integer(length), Value::Text(vec![0; 999])];
-            requests(&key(Kind::String, None), replies.map(|it| (it, 1)).into())
-        };
-        assert_eq!(read(16 << 20), ["GETRANGE k 0 999", "STRLEN k", "GETRANGE k 1000 1999"]);
-        assert_eq!(read((16 << 20) + 1)[2], "Unsupported(\"its value has more than 16 MiB\")");
+    fn a_string_is_read_until_a_part_is_short() {
+        let replies = [1_000, 999].map(|length| (Value::Text(vec![0; length]), 1));
+        assert_eq!(requests(key(Kind::String, None), replies.into()), ["GETRANGE k 0 999", "GETRANGE k 1000 1999"]);
     }
 
     #[test]

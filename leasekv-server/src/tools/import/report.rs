@@ -8,12 +8,12 @@
 //! - The *source* is the Redis or backup that is copied, and the *target* is the cluster that receives the keys.
 //! - A key that cannot be copied is printed as "not carried over". The code calls it *lost*.
 
-use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 #[cfg(not(test))]
 use std::io::stderr;
 use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::error::{Error, NextStep};
@@ -42,7 +42,7 @@ const ERASE_LINE: &str = "\r\x1b[K";
 pub(super) struct Report {
     is_terminal: bool,
     hasher: RandomState,
-    state: RefCell<State>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
@@ -103,12 +103,16 @@ impl Phase {
 impl Report {
     pub(super) fn new() -> Report {
         let is_terminal = io::stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|it| it != "dumb");
-        Report { is_terminal, hasher: RandomState::new(), state: RefCell::default() }
+        Report { is_terminal, hasher: RandomState::new(), state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Prints a permanent line, which progress updates do not overwrite.
     pub(super) fn print_line(&self, line: &str) {
-        self.state.borrow_mut().has_open_line = false;
+        self.state().has_open_line = false;
         // Erase the line even if `has_open_line` was false. With `--follow`, a second thread has its own `Report`,
         // which does not know whether the main thread is showing a progress line.
         print(&format!("{}{}\n", if self.is_terminal { ERASE_LINE } else { "" }, printable(line)));
@@ -116,31 +120,31 @@ impl Report {
 
     /// Prints a line, unless one was already printed for this `topic`.
     pub(super) fn say_once(&self, topic: &'static str, line: impl FnOnce() -> String) {
-        if self.state.borrow_mut().said.insert(topic) {
+        if self.state().said.insert(topic) {
             self.print_line(&line());
         }
     }
 
     /// Records, for the summary, something that the source may have and that is not copied.
     pub(super) fn leave_out(&self, what: &str) {
-        self.state.borrow_mut().omissions.insert(printable(what));
+        self.state().omissions.insert(printable(what));
     }
 
     /// The last line of an import from a server. Scripts rely on its beginning and its end.
     pub(super) fn summary(&self, keys: u64) -> String {
-        let omissions: String = self.state.borrow().omissions.iter().map(|it| format!("left out: {it}; ")).collect();
+        let omissions: String = self.state().omissions.iter().map(|it| format!("left out: {it}; ")).collect();
         format!("imported {}; {omissions}both sides are equal\n", counted(keys, "key"))
     }
 
     /// Begins a pass over about `total` keys.
     pub(super) fn begin(&self, verb: &'static str, total: Option<u64>) {
         let start = Instant::now();
-        self.state.borrow_mut().phase = Some(Phase { verb, total, keys: 0, bytes: 0, start, shown_at: start });
+        self.state().phase = Some(Phase { verb, total, keys: 0, bytes: 0, start, shown_at: start });
     }
 
     /// Adds to the counts of the current pass, and prints the progress if an update is due.
     pub(super) fn advance(&self, keys: usize, bytes: usize) {
-        let state = &mut *self.state.borrow_mut();
+        let state = &mut *self.state();
         let Some(phase) = &mut state.phase else { return };
         phase.keys += keys as u64;
         phase.bytes += bytes as u64;
@@ -152,9 +156,9 @@ impl Report {
 
     /// Prints a status line, in the same way and at the same rate as a progress line.
     pub(super) fn show_status(&self, line: impl FnOnce() -> String) {
-        if self.state.borrow().status_at.is_none_or(|at| self.is_due(at)) {
+        if self.state().status_at.is_none_or(|at| self.is_due(at)) {
             self.print_progress(&line());
-            let state = &mut *self.state.borrow_mut();
+            let state = &mut *self.state();
             (state.status_at, state.has_open_line) = (Some(Instant::now()), self.is_terminal);
         }
     }
@@ -169,7 +173,7 @@ impl Report {
 
     /// Ends the current pass, and prints its totals.
     pub(super) fn end(&self) {
-        let phase = self.state.borrow_mut().phase.take();
+        let phase = self.state().phase.take();
         if let Some(phase) = phase {
             self.print_line(&phase.line(true));
         }
@@ -177,7 +181,7 @@ impl Report {
 
     /// Records and reports a key that cannot be carried over. Returns `false` if it is recorded already.
     pub(super) fn lose(&self, database: usize, key: &[u8], reason: &str) -> Result<bool, Error> {
-        if self.state.borrow().lost.len() >= MAX_LOST {
+        if self.state().lost.len() >= MAX_LOST {
             return Err(format!(
                 "{} were not carried over, so the import has stopped",
                 counted(MAX_LOST as u64, "key")
@@ -185,8 +189,8 @@ impl Report {
             .into());
         }
         let hash = self.hasher.hash_one((database, key));
-        let is_new = self.state.borrow_mut().lost.insert(hash);
-        if is_new && !self.state.borrow_mut().retrying.remove(&hash) {
+        let is_new = self.state().lost.insert(hash);
+        if is_new && !self.state().retrying.remove(&hash) {
             self.print_line(&format!("not carried over: {}: {reason}", named(database, key)));
         }
         Ok(is_new)
@@ -194,13 +198,13 @@ impl Report {
 
     /// Records and reports a library that the target has refused with `error`.
     pub(super) fn lose_library(&self, library: &str, error: &str) {
-        self.state.borrow_mut().has_lost_library = true;
+        self.state().has_lost_library = true;
         self.print_line(&format!("not carried over: {library}: {}", refused(error)));
     }
 
     /// Stops counting a key as lost, so that it is copied again. If the copy fails again, the key is not printed twice.
     pub(super) fn allow_retry(&self, database: usize, key: &[u8]) {
-        let State { lost, retrying, .. } = &mut *self.state.borrow_mut();
+        let State { lost, retrying, .. } = &mut *self.state();
         if !lost.is_empty()
             && let Some(hash) = lost.take(&self.hasher.hash_one((database, key)))
             && retrying.len() < MAX_LOST
@@ -211,19 +215,19 @@ impl Report {
 
     /// Stops counting any key as lost. Keys whose copy fails again are printed again.
     pub(super) fn allow_retry_of_all(&self) {
-        let State { lost, retrying, .. } = &mut *self.state.borrow_mut();
+        let State { lost, retrying, .. } = &mut *self.state();
         lost.clear();
         retrying.clear();
     }
 
     pub(super) fn is_lost(&self, database: usize, key: &[u8]) -> bool {
-        let lost = &self.state.borrow().lost;
+        let lost = &self.state().lost;
         !lost.is_empty() && lost.contains(&self.hasher.hash_one((database, key)))
     }
 
     /// The number of keys that were not carried over.
     pub(super) fn losses(&self) -> u64 {
-        self.state.borrow().lost.len() as u64
+        self.state().lost.len() as u64
     }
 
     /// Reports a key that was not restored because the target already has it. `count` is the number of such keys,
@@ -235,40 +239,40 @@ impl Report {
 
     /// Reports a library or a setting that was not restored because the target has another one of that name.
     pub(super) fn existing_extra(&self, what: &str) {
-        self.state.borrow_mut().has_existing_extra = true;
+        self.state().has_existing_extra = true;
         self.print_line(&format!("kept: the target's {what}"));
     }
 
     pub(super) fn has_existing_extra(&self) -> bool {
-        self.state.borrow().has_existing_extra
+        self.state().has_existing_extra
     }
 
     pub(super) fn differs(&self, database: usize, key: &[u8], how: &str) {
-        self.state.borrow_mut().differing += 1;
-        let count = self.state.borrow().differing;
+        self.state().differing += 1;
+        let count = self.state().differing;
         self.print_within_limit(count, || format!("differs: {}: {how}", named(database, key)));
     }
 
     /// Reports a key that only the target has, and that is kept because the source may have evicted it.
     pub(super) fn kept(&self, database: usize, key: &[u8], reason: &'static str) {
-        let count = self.state.borrow().kept.0 + 1;
-        self.state.borrow_mut().kept = (count, reason);
+        let count = self.state().kept.0 + 1;
+        self.state().kept = (count, reason);
         self.print_within_limit(count, || format!("differs: {}: only the target has it", named(database, key)));
     }
 
     pub(super) fn kept_library(&self, name: &[u8]) {
-        self.state.borrow_mut().keeps_libraries = true;
+        self.state().keeps_libraries = true;
         self.print_line(&format!("differs: the library {}: only the target has it", name.escape_ascii()));
     }
 
     pub(super) fn keeps_libraries(&self) -> bool {
-        self.state.borrow().keeps_libraries
+        self.state().keeps_libraries
     }
 
     /// Reports that the source counts `keys` keys in `database`, but that its `SCAN` returned only `listed`.
     pub(super) fn unlisted(&self, database: usize, listed: u64, keys: u64) {
-        let unlisted = self.state.borrow().unlisted.saturating_add(keys - listed);
-        self.state.borrow_mut().unlisted = unlisted;
+        let unlisted = self.state().unlisted.saturating_add(keys - listed);
+        self.state().unlisted = unlisted;
         let (keys, listed) = (counted(keys, "key"), grouped(listed));
         self.print_line(&format!("the source counts {keys} in database {database}, but its SCAN lists {listed}"));
     }
@@ -276,8 +280,8 @@ impl Report {
     /// Reports a copy that is deleted from the target, because the key is now excluded or the source lacks it.
     pub(super) fn removed(&self, database: usize, key: &[u8], is_excluded: bool) {
         let reason = if is_excluded { "it is excluded" } else { "the source lacks it" };
-        self.state.borrow_mut().removed += 1;
-        let count = self.state.borrow().removed;
+        self.state().removed += 1;
+        let count = self.state().removed;
         self.print_within_limit(count, || format!("removed from the target: {}: {reason}", named(database, key)));
     }
 
@@ -299,14 +303,14 @@ impl Report {
     /// `--follow` uses this while it is running, because the operator can still change or delete a lost key before
     /// asking to finish.
     pub(super) fn check_target(&self) -> Result<(), Error> {
-        let state = self.state.borrow();
-        if state.differing + state.kept.0 > 0 || state.unlisted > 0 { self.verdict() } else { Ok(()) }
+        let State { differing, kept, unlisted, .. } = *self.state();
+        if differing + kept.0 > 0 || unlisted > 0 { self.verdict() } else { Ok(()) }
     }
 
     /// Fails if any key or library was not carried over, if a key differs or was missing from `SCAN`, or if the target
     /// keeps keys or libraries that the source lacks.
     pub(super) fn verdict(&self) -> Result<(), Error> {
-        let state = self.state.borrow();
+        let state = self.state();
         let mut problems = Vec::new();
         if !state.lost.is_empty() {
             problems.push(format!("{} could not be carried over", counted(state.lost.len() as u64, "key")));
@@ -341,7 +345,7 @@ impl Report {
 
 impl Drop for Report {
     fn drop(&mut self) {
-        if self.state.get_mut().has_open_line {
+        if self.state().has_open_line {
             print("\n");
         }
     }

@@ -29,13 +29,12 @@
 //! - The source is *followed* with `--follow`: clients keep writing to it, and it reports the names of changed keys on
 //!   a separate [tracking](super::tracking) connection.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use super::activity::Activity;
-use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now_ms};
+use super::activity::{Activity, keyspace_count};
+use super::connection::{Cause, Connection, ConnectionError, Requests, Value};
 use super::error::{Error, NextStep};
 use super::eviction::{Eviction, SUBSCRIBER_BYTES};
 use super::fields::TtlCommand;
@@ -46,6 +45,7 @@ use super::report::{Report, counted, named};
 use super::selection::Selection;
 use super::url::Url;
 use crate::redis::database::DATABASES;
+use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::slot::SLOTS;
 use crate::server::outbound::remote::{self, ErrorReply};
 use crate::server::outbound::resp::{Client, open_socket};
@@ -74,6 +74,9 @@ const MEASURED_BLOCK_BYTES: usize = 320;
 const MAX_PIPELINED: usize = 2_000;
 /// The maximum number of databases to try with `SELECT` if the source's `INFO` does not list them.
 const MAX_DATABASES: usize = 1_024;
+/// After a page of at least this many keys of one type, the next page is expected to have that type too. Each wrong
+/// guess costs a `WRONGTYPE` error, which shows in the source's statistics.
+const MIN_KEYS_OF_USUAL_KIND: usize = 50;
 /// A key for requests that only test whether a command is allowed.
 const PROBE: &[u8] = b"leasekv:probe";
 const UNREAD_TTLS: &str = "INFO counts TTLs of elements in keys that are no hashes. The target lacks such TTLs. Remove \
@@ -258,7 +261,7 @@ impl Dialer for SourceDialer<'_> {
 }
 
 /// A database of the source.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Database {
     pub number: usize,
     /// The target's database that gets its keys.
@@ -270,13 +273,18 @@ pub(super) struct Database {
     /// The number of keys in which elements have TTLs, as far as the source reports it. Redis goes on counting a hash
     /// after `HPERSIST` or `HSET` has removed its last such TTL.
     with_element_ttls: u64,
+    /// Whether keys may have a TTL, which must then be read.
+    pub has_ttls: bool,
     /// Whether hash fields or set members may have a TTL, which must then be read.
     pub has_field_ttls: bool,
+    /// See [`Source::reports_field_ttls`].
+    pub reports_field_ttls: bool,
 }
 
 impl Database {
     pub(super) fn empty(number: usize, into: usize) -> Database {
-        Database { number, into, keys: Some(0), expiring_keys: 0, with_element_ttls: 0, has_field_ttls: false }
+        // Clients of a followed source may write to it at any time.
+        Database { number, into, keys: Some(0), has_ttls: true, ..Database::default() }
     }
 }
 
@@ -286,15 +294,15 @@ pub(super) fn total_keys(databases: &[Database]) -> Option<u64> {
 }
 
 /// An event of [`Source::read`]. A key that exists produces `Begin`, its parts, and then `End` or `Failed`. A key whose
-/// type is not supported, or whose type or TTL cannot be read, produces only `Failed`. The events of different keys are
+/// type is not supported, or that cannot be looked up, produces only `Failed`. The events of different keys are
 /// interleaved.
-pub(super) enum Event<'a> {
-    Begin(&'a Rc<Key>),
-    Part(&'a Rc<Key>, &'a Query, Part),
-    End(&'a Rc<Key>),
+pub(super) enum Event {
+    Begin(Arc<Key>),
+    Part(Arc<Key>, Query, Part),
+    End(Arc<Key>),
     /// A key cannot be read. `expiry_ms` is when it expires, if that is known.
     Failed {
-        name: &'a [u8],
+        name: Vec<u8>,
         expiry_ms: Option<i64>,
         failure: Failure,
     },
@@ -302,38 +310,31 @@ pub(super) enum Event<'a> {
 
 /// A value that has not been read completely yet.
 struct Unread {
-    key: Rc<Key>,
     reading: Reading,
     /// Whether its [`Event::Begin`] was emitted.
     has_begun: bool,
 }
 
 impl Unread {
-    /// Processes the reply to `query`, and passes the resulting events to `visit`. Returns whether there is more to
-    /// read.
-    fn accept(
-        &mut self,
-        query: &Query,
-        (reply, arrival): (Value, Arrival),
-        visit: &mut impl FnMut(Event) -> Result<(), Error>,
-    ) -> Result<bool, Error> {
+    /// Processes the reply to `query`, and adds the resulting events. Returns whether there is more to read.
+    fn accept(&mut self, query: Query, (reply, arrival): (Value, Arrival), events: &mut Vec<Event>) -> bool {
         if !std::mem::replace(&mut self.has_begun, true) {
-            visit(Event::Begin(&self.key))?;
+            events.push(Event::Begin(Arc::clone(&self.reading.key)));
         }
-        match self.reading.accept(query, reply, arrival) {
-            Ok(Some(part)) => visit(Event::Part(&self.key, query, part))?,
-            Ok(None) => {}
-            Err(failure) => return visit(self.failed(failure)).map(|()| false),
+        match self.reading.accept(&query, reply, arrival) {
+            Ok(part) => events.extend(part.map(|part| Event::Part(Arc::clone(&self.reading.key), query, part))),
+            Err(failure) => {
+                events.push(failed(&self.reading.key, failure));
+                return false;
+            }
         }
-        if self.reading.is_done() {
-            visit(Event::End(&self.key))?;
-        }
-        Ok(!self.reading.is_done())
+        events.extend(self.reading.is_done().then(|| Event::End(Arc::clone(&self.reading.key))));
+        !self.reading.is_done()
     }
+}
 
-    fn failed(&self, failure: Failure) -> Event<'_> {
-        Event::Failed { name: &self.key.name, expiry_ms: self.key.expiry_ms, failure }
-    }
+fn failed(key: &Key, failure: Failure) -> Event {
+    Event::Failed { name: key.name.clone(), expiry_ms: key.expiry_ms, failure }
 }
 
 /// The connection to the source, and what is known about its features and its memory.
@@ -351,6 +352,8 @@ pub(super) struct Source<'a> {
     knows_spttl: bool,
     /// Whether the source supports `MEMORY USAGE`. This is assumed until it refuses the command.
     has_sizes: bool,
+    /// The type of all keys of the previous page: see [`MIN_KEYS_OF_USUAL_KIND`].
+    usual_kind: Option<Kind>,
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
     budget_bytes: usize,
     /// The number of keys in the selected databases when this process connected, if known.
@@ -375,6 +378,10 @@ fn max_budget_bytes(eviction: &Eviction) -> usize {
         None if eviction.is_possible => UNKNOWN_ROOM_BUDGET_BYTES,
         None => MAX_BUDGET_BYTES,
     }
+}
+
+fn number(reply: &Value) -> Option<usize> {
+    reply.integer()?.try_into().ok()
 }
 
 fn replicas(info: &Value) -> Option<u64> {
@@ -448,6 +455,7 @@ impl<'a> Source<'a> {
             reports_field_ttls: false,
             knows_spttl,
             has_sizes: true,
+            usual_kind: None,
             budget_bytes,
             keys_at_start: None,
             flushes: None,
@@ -477,14 +485,13 @@ impl<'a> Source<'a> {
     pub(super) fn databases(&mut self) -> Result<Vec<Database>, Error> {
         let (name, only) = (self.link.dialer.name(), self.link.dialer.origin.selection.database);
         let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
-        // Such as `db0:keys=3,expires=0,avg_ttl=0,subexpiry=0`.
-        let lines = info.info_lines().filter_map(|(name, line)| Some((name.strip_prefix("db")?.parse().ok()?, line)));
-        let mut listed: BTreeMap<usize, &str> = lines.collect();
+        let mut listed: BTreeSet<usize> =
+            info.info_lines().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect();
         let is_listed = !listed.is_empty() || info.bytes().starts_with(b"# Keyspace");
-        listed.entry(0).or_default();
+        listed.insert(0);
         let numbers: Vec<usize> = match only {
             Some(only) => vec![only],
-            None if is_listed => listed.keys().copied().collect(),
+            None if is_listed => listed.into_iter().collect(),
             None => (0..MAX_DATABASES).collect(),
         };
         let probe = self.link.ask_one(0, &[b"HPTTL", PROBE, b"FIELDS", b"1", PROBE])?;
@@ -498,9 +505,12 @@ impl<'a> Source<'a> {
                 None => {}
             }
             let size = self.link.ask_one(number, &[b"DBSIZE"])?.integer().and_then(|keys| keys.try_into().ok());
-            let counts = listed.get(&number).into_iter().flat_map(|line| line.split(','));
-            let count = |name: &str| counts.clone().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+            let count = |name| keyspace_count(&info, number, name);
             let (keys, expiring_keys) = (size.or(count("keys=")), count("expires=").unwrap_or(0));
+            // With `--follow`, a client may set the first TTL at any time. And if `INFO` disagrees with `DBSIZE`, it may
+            // be out of date, or come from one shard behind a proxy.
+            let is_exact = !self.link.dialer.origin.is_followed && size > Some(0) && size == count("keys=");
+            let has_ttls = !is_exact || count("expires=") != Some(0);
             let with_element_ttls = count("subexpiry=").or(count("keys_with_volatile_items="));
             // Use the source's count of hashes with field TTLs. Without that count, assume that there are such hashes
             // if `HPTTL` works. If the source refuses both `INFO keyspace` and `HPTTL`, assume so too, unless it does
@@ -512,7 +522,13 @@ impl<'a> Source<'a> {
             };
             let into = self.selection().into.unwrap_or(number);
             let with_element_ttls = with_element_ttls.unwrap_or(0);
-            databases.push(Database { number, into, keys, expiring_keys, with_element_ttls, has_field_ttls });
+            let counted = Database { number, into, keys, expiring_keys, with_element_ttls, ..Database::default() };
+            databases.push(Database {
+                has_ttls,
+                has_field_ttls,
+                reports_field_ttls: self.reports_field_ttls,
+                ..counted
+            });
         }
         Ok(databases)
     }
@@ -645,35 +661,62 @@ impl<'a> Source<'a> {
     pub(super) fn existing(
         &mut self,
         database: usize,
-        mut names: Vec<Vec<u8>>,
+        names: Vec<Vec<u8>>,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        let (mut requests, mut found) = (Requests::default(), Vec::new());
-        names.iter().for_each(|name| requests.push(&[b"TYPE", name]));
-        self.link.ask(database, &requests, |index, reply, _| {
-            found.extend(
-                (reply.bytes() != b"none" && is_wanted(reply.bytes())).then(|| std::mem::take(&mut names[index])),
-            );
-            Ok(())
-        })?;
-        Ok(found)
+        let kinds = self.link.ask_each(database, b"TYPE", &names)?;
+        let found = names.into_iter().zip(kinds).filter(|(_, kind)| kind.bytes() != b"none" && is_wanted(kind.bytes()));
+        Ok(found.map(|(name, _)| name).collect())
     }
 
-    /// Reads the keys `names` in parts, and passes each [`Event`] to `visit`. Each pipeline reads the next part of as
-    /// many values as the budget allows.
+    /// Returns the selected keys of the next page of a scan, without those that are lost; `None` at the end.
+    pub(super) fn next_page(&mut self, database: Database, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, Error> {
+        let Some(mut names) = self.link.next_keys(scan)? else { return Ok(None) };
+        names.retain(|name| self.selection().matches(name) && !self.report.is_lost(database.into, name));
+        self.report.advance(names.len(), 0);
+        Ok(Some(names))
+    }
+
+    /// [Reads](Self::read) all pages of a database on a second thread, while `visit` works with the target on this one.
+    /// The reader is at most two pipelines ahead. It waits only between pipelines, so a slow target leaves no replies
+    /// in the source's memory. If the reader fails, `visit` still gets all events up to the failure.
+    pub(super) fn read_ahead(
+        &mut self,
+        database: Database,
+        mut visit: impl FnMut(Vec<Event>, bool) -> Result<(), Error>,
+    ) -> Result<Scan, Error> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let read = move || {
+            let send = |events, is_last| sender.send((events, is_last)).map_err(|_| "the import has ended".into());
+            let mut scan = Scan::new(database.number);
+            while let Some(names) = self.next_page(database, &mut scan)? {
+                self.read(database, names, Depth::Whole, send)?;
+            }
+            Ok(scan)
+        };
+        std::thread::scope(|threads| {
+            let reader = std::thread::Builder::new().spawn_scoped(threads, read);
+            let reader = reader.map_err(|error| format!("cannot start a thread: {error}"))?;
+            receiver.into_iter().try_for_each(|(events, is_last)| visit(events, is_last))?;
+            reader.join().expect("the reader does not panic")
+        })
+    }
+
+    /// Reads the keys `names` in parts. Each pipeline reads the next part of as many values as the budget allows.
+    /// `visit` gets the events of each pipeline, and whether they are the last ones for `names`.
     pub(super) fn read(
         &mut self,
         database: Database,
         names: Vec<Vec<u8>>,
         depth: Depth,
-        mut visit: impl FnMut(Event) -> Result<(), Error>,
+        mut visit: impl FnMut(Vec<Event>, bool) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let field_ttls = database.has_field_ttls.then_some(self.field_timing);
         let options = ReadOptions { field_ttls, member_ttls: self.knows_spttl && database.has_field_ttls, depth };
-        let keys = self.look_up(database.number, names, &mut visit)?;
-        let keys = self.measure(database.number, keys)?.into_iter();
-        let mut unread: VecDeque<_> = keys
-            .map(|key| Unread { reading: Reading::new(&key, options), key: Rc::new(key), has_begun: false })
+        let mut events = Vec::with_capacity(3 * names.len());
+        let keys = self.find_kinds(database.number, names, &mut events)?;
+        let mut unread: VecDeque<_> = (self.look_up(database, keys, &mut events)?.into_iter())
+            .map(|key| Unread { reading: Reading::new(key, options), has_begun: false })
             .collect();
         let mut cuts = 0;
         while !unread.is_empty() {
@@ -692,7 +735,7 @@ impl<'a> Source<'a> {
                     "{} breaks the connection whenever {} is read. An element may exceed its client-output-buffer-limit \
                      or its maxmemory-clients. Raise that limit",
                     self.link.dialer.name(),
-                    named(database.number, &unread[queries.len() - 1].key.name)
+                    named(database.number, &unread[queries.len() - 1].reading.key.name)
                 ).into());
             }
             // A value that is evicted between two parts looks as if it had ended. So the replies are used only if
@@ -701,25 +744,23 @@ impl<'a> Source<'a> {
             if !replies.is_empty()
                 && let Err(problem) = self.check_eviction(database.number)
             {
-                unread.iter().filter(|it| it.has_begun).try_for_each(|it| visit(it.failed(Failure::Gone)))?;
-                return Err(problem);
+                events.extend(unread.iter().filter(|it| it.has_begun).map(|it| failed(&it.reading.key, Failure::Gone)));
+                return visit(events, false).and(Err(problem));
             }
-            let (mut replies, mut unfinished) = (replies.into_iter(), Vec::new());
-            for (mut value, query) in unread.drain(..queries.len()).zip(queries) {
-                match replies.next() {
-                    None => value.reading.repeat(query),
-                    Some(reply) => {
-                        if !value.accept(&query, reply, &mut visit)? {
-                            continue;
-                        }
-                    }
+            let (mut queries, mut replies) = (queries.into_iter(), replies.into_iter());
+            unread.retain_mut(|value| match (queries.next(), replies.next()) {
+                (Some(query), Some(reply)) => value.accept(query, reply, &mut events),
+                (query, _) => {
+                    query.into_iter().for_each(|query| value.reading.repeat(query));
+                    true
                 }
-                unfinished.push(value);
-            }
-            unfinished.into_iter().rev().for_each(|value| unread.push_front(value));
+            });
             self.report.advance(0, 0);
+            if !unread.is_empty() {
+                visit(std::mem::take(&mut events), false)?;
+            }
         }
-        Ok(())
+        visit(events, true)
     }
 
     /// Builds a pipeline with the next query of each value at the front of `unread`, until the budget is used up.
@@ -727,12 +768,12 @@ impl<'a> Source<'a> {
         // If the source may evict, a reply of unknown size uses up the whole budget, and so ends the pipeline.
         let unknown_bytes = if self.eviction.is_possible { usize::MAX } else { PART_BYTES };
         let (mut requests, mut queries, mut bytes) = (Requests::default(), Vec::new(), 0_usize);
-        for Unread { key, reading, .. } in unread.iter_mut().take(MAX_PIPELINED) {
-            let is_risky = self.limit_part(database, key, reading);
+        for Unread { reading, .. } in unread.iter_mut().take(MAX_PIPELINED) {
+            let is_risky = self.limit_part(database, reading);
             let query =
                 reading.next_query(PART_BYTES.min(self.budget_bytes)).expect("the value is not read to its end");
             self.eviction.check_room(reading.element_bytes(&query))?;
-            query.encode(key, &mut requests);
+            query.encode(&reading.key, &mut requests);
             bytes = bytes.saturating_add(reading.max_reply_bytes(&query).unwrap_or(unknown_bytes));
             queries.push(query);
             if bytes >= self.budget_bytes || is_risky {
@@ -754,11 +795,11 @@ impl<'a> Source<'a> {
 
     /// If a collection may exceed the source's room, limits its next query to a few elements, and returns `true`.
     /// Prints a warning for the first collection whose measured size is that large.
-    fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
+    fn limit_part(&self, database: usize, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
         let Some(room) = self.room_if_at_risk(bytes) else { return false };
-        if key.bytes.is_some_and(|bytes| self.room_if_at_risk(bytes).is_some()) {
-            self.warn_of_size("large", database, key, room);
+        if reading.key.bytes.is_some_and(|bytes| self.room_if_at_risk(bytes).is_some()) {
+            self.warn_of_size("large", database, &reading.key, room);
         }
         reading.limit_count((room / ROOM_PER_ELEMENT_BYTES).max(MIN_ELEMENTS_PER_PART));
         true
@@ -780,22 +821,16 @@ impl<'a> Source<'a> {
     /// Replaces estimated sizes with exact ones, by `MEMORY USAGE` with `SAMPLES 0`. This is done for each collection
     /// that fits into the source's room by its estimate, but whose sample may have missed large elements. If a
     /// collection has too many elements to measure, a warning is printed instead.
-    fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
+    fn measure_whole<'k>(&mut self, database: usize, keys: &'k mut [Key]) -> Result<(), Error> {
         let seems_to_fit = |bytes| self.room_if_at_risk(bytes).is_none();
         // No value is larger than the source's used memory. If even that much fits, estimates are good enough.
         let Some(room) = self.room_if_at_risk(self.eviction.used_bytes) else { return Ok(()) };
         let is_doubtful = |key: &&mut Key| key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
-        let mut doubtful = Vec::from_iter(keys.iter_mut().filter(is_doubtful).map(|key| (key, usize::MAX)));
-        let mut lengths = Requests::default();
-        doubtful.iter().for_each(|(key, _)| key.ask_length(&mut lengths));
-        self.link.ask(database, &lengths, |index, reply, _| {
-            let (key, elements) = &mut doubtful[index];
-            *elements = match key.kind {
-                Kind::List | Kind::Stream => key.bytes.unwrap_or(0) / MEASURED_BLOCK_BYTES,
-                _ => reply.integer().and_then(|length| length.try_into().ok()).unwrap_or(usize::MAX),
-            };
-            Ok(())
-        })?;
+        let with_elements = |key: &'k mut Key| match (key.kind, key.bytes, key.length) {
+            (Kind::List | Kind::Stream, bytes, _) => (key, bytes.unwrap_or(0) / MEASURED_BLOCK_BYTES),
+            (.., length) => (key, length.unwrap_or(usize::MAX)),
+        };
+        let mut doubtful = Vec::from_iter(keys.iter_mut().filter(is_doubtful).map(with_elements));
         for (key, _) in doubtful.extract_if(.., |(_, elements)| *elements > MAX_MEASURED_ELEMENTS) {
             self.warn_of_size("long", database, key, room);
         }
@@ -806,83 +841,89 @@ impl<'a> Source<'a> {
                 requests.push(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", b"0"]);
                 asked.push(key);
             }
-            self.link.ask(database, &requests, |index, reply, _| {
-                if let Some(bytes) = reply.integer().and_then(|bytes| bytes.try_into().ok()) {
-                    (asked[index].bytes, asked[index].is_measured_whole) = (Some(bytes), true);
-                }
-                Ok(())
-            })?;
+            for (key, (reply, _)) in asked.into_iter().zip(self.link.ask_all(database, &requests)?) {
+                (key.bytes, key.is_measured_whole) = (number(&reply).or(key.bytes), number(&reply).is_some());
+            }
         }
         Ok(())
     }
 
-    /// Fills in the sizes of the values, where the source reports them.
-    fn measure(&mut self, database: usize, keys: Vec<Key>) -> Result<Vec<Key>, Error> {
-        let (mut asked, others): (Vec<_>, _) =
-            keys.into_iter().partition(|it| self.has_sizes || it.kind == Kind::String);
-        let (mut requests, mut refusal) = (Requests::default(), None);
-        asked.iter().for_each(|key| key.ask_size(&mut requests));
-        self.link.ask(database, &requests, |index, reply, _| {
-            asked[index].bytes = reply.integer().and_then(|bytes| bytes.try_into().ok());
-            if let Value::Error(error) = reply
-                && asked[index].kind != Kind::String
-            {
-                refusal = Some(error);
-            }
-            Ok(())
-        })?;
-        if let Some(error) = refusal {
-            self.has_sizes = false;
-            self.report
-                .print_line(&format!("collections are read slowly, because the source refuses MEMORY USAGE: {error}"));
-        }
-        self.measure_whole(database, &mut asked)?;
-        asked.extend(others);
-        Ok(asked)
-    }
-
-    /// Returns the keys that exist, with their types and expiry times. A key whose type is not supported, or that may
-    /// not be read, is passed to `visit` as [`Event::Failed`].
-    fn look_up(
+    /// Returns the keys that exist, with their types. A key whose type is not supported, or that may not be read, gets
+    /// an [`Event::Failed`].
+    ///
+    /// A length above 0, as from `HLEN`, also proves the type. So if a type is expected, its length is read first, and
+    /// only the remaining keys need `TYPE`.
+    fn find_kinds(
         &mut self,
         database: usize,
         mut names: Vec<Vec<u8>>,
-        visit: &mut impl FnMut(Event) -> Result<(), Error>,
+        events: &mut Vec<Event>,
     ) -> Result<Vec<Key>, Error> {
-        let (mut requests, is_absolute) = (Requests::default(), self.has_expiry_times);
-        for name in &names {
-            requests.push(&[b"TYPE", name]);
-            requests.push(&[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, name]);
-        }
-        let (mut found, mut kind) = (Vec::with_capacity(names.len()), Value::Null);
-        self.link.ask(database, &requests, |index, reply, arrival| {
-            let kind = std::mem::replace(&mut kind, reply.clone());
-            // Each key has two replies: its type, and then its TTL.
-            if index % 2 == 1 {
-                let start_ms = if is_absolute { -arrival.clock_offset_ms } else { now_ms() };
-                let expiry_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_add(start_ms));
-                found.push((std::mem::take(&mut names[index / 2]), kind, reply, expiry_ms));
+        let mut keys = Vec::with_capacity(names.len());
+        if let Some(kind) = self.usual_kind {
+            let lengths = self.link.ask_each(database, kind.length_command(), &names)?;
+            for (name, length) in std::mem::take(&mut names).into_iter().zip(lengths) {
+                match number(&length) {
+                    length @ Some(1..) => keys.push(Key::new(name, kind, length)),
+                    _ => names.push(name),
+                }
             }
-            Ok(())
-        })?;
-        let mut keys = Vec::with_capacity(found.len());
-        for (name, kind, ttl, expiry_ms) in found {
-            let failure = match (&kind, Kind::parse(kind.bytes()), ttl.integer()) {
-                (Value::Text(kind), ..) if kind == b"none" => continue,
-                (.., Some(-2)) => continue,
-                (_, Some(kind), Some(_)) => {
-                    keys.push(Key { name, kind, expiry_ms, bytes: None, is_measured_whole: false });
-                    continue;
-                }
-                (_, Some(_), None) => Failure::of(&ttl),
-                (Value::Text(kind), ..) => {
-                    Failure::Unsupported(format!("its type {} is not supported", kind.escape_ascii()))
-                }
-                _ => Failure::of(&kind),
-            };
-            visit(Event::Failed { name: &name, expiry_ms, failure })?;
         }
+        let replies = self.link.ask_each(database, b"TYPE", &names)?;
+        for (name, reply) in names.into_iter().zip(replies).filter(|(_, reply)| reply.bytes() != b"none") {
+            match Kind::parse(reply.bytes()) {
+                Some(kind) => keys.push(Key::new(name, kind, None)),
+                None => events.push(Event::Failed { name, expiry_ms: None, failure: Failure::of_type(&reply) }),
+            }
+        }
+        let is_usual = |kind: &Kind| keys.len() >= MIN_KEYS_OF_USUAL_KIND && keys.iter().all(|key| key.kind == *kind);
+        self.usual_kind = keys.first().map(|key| key.kind).filter(is_usual);
         Ok(keys)
+    }
+
+    /// Fills in the lengths, the sizes and the expiry times of the keys, and returns those that still exist. A key that
+    /// cannot be copied gets an [`Event::Failed`].
+    fn look_up(&mut self, database: Database, keys: Vec<Key>, events: &mut Vec<Event>) -> Result<Vec<Key>, Error> {
+        let (mut requests, has_sizes, is_absolute) = (Requests::default(), self.has_sizes, self.has_expiry_times);
+        let needs = |key: &Key| [key.length.is_none(), has_sizes && key.kind != Kind::String, database.has_ttls];
+        for key @ Key { name, kind, .. } in &keys {
+            let mut samples = itoa::Buffer::new();
+            let length: &[&[u8]] = &[kind.length_command(), name];
+            let size: &[&[u8]] = &[b"MEMORY", b"USAGE", name, b"SAMPLES", samples.format(kind.samples()).as_bytes()];
+            let ttl: &[&[u8]] = &[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, name];
+            let needed = [length, size, ttl].into_iter().zip(needs(key)).filter(|(_, is_needed)| *is_needed);
+            needed.for_each(|(words, _)| requests.push(words));
+        }
+        let mut replies = self.link.ask_all(database.number, &requests)?.into_iter();
+        let mut found = Vec::with_capacity(keys.len());
+        for mut key in keys {
+            let [length, size, ttl] = needs(&key).map(|is_needed| if is_needed { replies.next() } else { None });
+            if let Some((Value::Error(error), _)) = &size
+                && std::mem::take(&mut self.has_sizes)
+            {
+                let line = format!("collections are read slowly, because the source refuses MEMORY USAGE: {error}");
+                self.report.print_line(&line);
+            }
+            key.length = length.as_ref().map_or(key.length, |(reply, _)| number(reply));
+            key.bytes = if key.kind == Kind::String { key.length } else { size.and_then(|(reply, _)| number(&reply)) };
+            if let Some((reply, arrival)) = &ttl {
+                let start_ms = if is_absolute { -arrival.clock_offset_ms } else { arrival.read_at_ms };
+                key.expiry_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_add(start_ms));
+            }
+            match (key.kind, length, ttl) {
+                (.., Some((Value::Integer(-2), _))) => {}
+                (.., Some((reply, _))) if reply.integer().is_none() => events.push(failed(&key, Failure::of(&reply))),
+                // Only the comparison of sets and hashes depends on the length, so other types may go without it.
+                (Kind::Set | Kind::Hash, Some((reply, _)), _) if key.length.is_none() => {
+                    events.push(failed(&key, Failure::of(&reply)));
+                }
+                (Kind::String, ..) if key.length > Some(MAX_VALUE_BYTES) => {
+                    events.push(failed(&key, Failure::unsupported("its value has more than 16 MiB")));
+                }
+                _ => found.push(key),
+            }
+        }
+        self.measure_whole(database.number, &mut found).map(|()| found)
     }
 }
 
@@ -917,7 +958,7 @@ mod tests {
             ));
             let (origin, report) = (server.origin(given), Report::new());
             let mut source = Source::open(&origin, Duration::MAX, &report).expect("it is fit");
-            source.read(Database::empty(0, 0), vec![b"k".into()], Depth::Copy, |_| Ok(())).expect("it is read");
+            source.read(Database::empty(0, 0), vec![b"k".into()], Depth::Whole, |_, _| Ok(())).expect("it is read");
             assert_has(&server.take("LRANGE").join(", "), expected);
             assert_eq!(printed().contains("may be too large for the 8 MiB"), expected.ends_with("36"));
         }
@@ -956,6 +997,29 @@ mod tests {
     }
 
     #[test]
+    fn a_followed_source_may_get_its_first_ttl_at_any_time() {
+        for (given, expected) in [("", false), ("follow", true)] {
+            let server = Scripted::new("INFO => db0:keys=1,expires=0; DBSIZE => :1");
+            let (origin, report) = (server.origin(given), Report::new());
+            let databases = Source::open(&origin, Duration::MAX, &report).and_then(|mut it| it.databases());
+            assert_eq!(databases.expect("it is fit")[0].has_ttls, expected);
+        }
+    }
+
+    #[test]
+    fn the_source_is_read_while_the_target_is_busy_but_only_two_pipelines_ahead() {
+        let server = Scripted::new("SCAN => [1 [k]]; TYPE => string; STRLEN => :1; GETRANGE => v");
+        let (origin, report) = (server.origin(""), Report::new());
+        let mut source = Source::open(&origin, Duration::MAX, &report).expect("it is fit");
+        let reads = || server.state().requests.iter().filter(|it| it.contains("GETRANGE")).count();
+        let result = source.read_ahead(Database::empty(0, 0), |_, _| {
+            (0..60_000).take_while(|_| reads() < 3).for_each(|_| std::thread::sleep(Duration::from_millis(1)));
+            Err("the target has failed".into())
+        });
+        assert_eq!((result.err(), reads()), (Some("the target has failed".into()), 3));
+    }
+
+    #[test]
     fn the_login_has_the_user_of_the_url() {
         for (login, expected) in [(":p", "0: AUTH p"), ("default:p", "0: AUTH p"), ("u:p", "0: AUTH u p")] {
             let server = Scripted::new("AUTH => -WRONGPASS secret");
@@ -972,7 +1036,8 @@ mod tests {
         let server = Scripted::new("TYPE => string; STRLEN => :1; GETRANGE => cut then v then cut");
         let (origin, report) = (server.origin(""), Report::new());
         let mut source = Source::open(&origin, Duration::MAX, &report).expect("it is fit");
-        let read = |source: &mut Source| source.read(Database::empty(0, 0), vec![b"k".into()], Depth::Copy, |_| Ok(()));
+        let read =
+            |source: &mut Source| source.read(Database::empty(0, 0), vec![b"k".into()], Depth::Whole, |_, _| Ok(()));
         assert_eq!((read(&mut source), source.budget_bytes / MIB), (Ok(()), 2));
         server.set("INFO => run_id:b");
         assert_has(&format!("{:?}", read(&mut source)), "was restarted & StartOver");

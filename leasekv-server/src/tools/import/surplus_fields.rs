@@ -5,11 +5,11 @@
 //! `HLEN` counts an expired field until it is removed. Then the target's hash is scanned, and each field is looked up
 //! at the source with `HPTTL`.
 
-use super::connection::{Requests, Value};
+use super::connection::Value;
 use super::error::Error;
 use super::fields::{self, MISSING, TOLERANCE_MS};
 use super::link::{Dialer, Link};
-use super::source::Source;
+use super::source::{Source, SourceDialer};
 use super::writer::Writer;
 
 /// The most fields that one `HSCAN` asks for.
@@ -21,7 +21,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// expire within [`TOLERANCE_MS`] are ignored. If `source_database` is `None`, the source counts as having no fields.
 /// Also returns `true` if a read is refused.
 pub(super) fn exist(
-    source: &mut Source,
+    source: &mut Link<SourceDialer>,
     writer: &mut Writer,
     (source_database, database): (Option<usize>, usize),
     key: &[u8],
@@ -37,7 +37,7 @@ pub(super) fn exist(
         while !rest.is_empty() {
             let mut names = writer.take_for_one_request(key, &mut rest, 1).to_vec();
             if let Some(source_database) = source_database {
-                let Some(left) = times_left(&mut source.link, source_database, key, &names)? else { return Ok(true) };
+                let Some(left) = times_left(source, source_database, key, &names)? else { return Ok(true) };
                 names = names.into_iter().zip(left).filter_map(|(name, ms)| (ms == MISSING).then_some(name)).collect();
             }
             let is_ending = |ms: &i64| *ms == MISSING || (0..=TOLERANCE_MS as i64).contains(ms);
@@ -79,16 +79,12 @@ pub(super) fn mark_expiring(
     database: usize,
     keys: &mut [(Vec<u8>, bool)],
 ) -> Result<(), Error> {
-    let (mut requests, mut are_hashes) = (Requests::default(), Vec::new());
-    keys.iter().for_each(|(name, _)| requests.push(&[b"TYPE", name]));
-    writer.target_after_batch()?.ask(database, &requests, |_, reply, _| {
+    let names = Vec::from_iter(keys.iter().map(|(name, _)| name.clone()));
+    let kinds = writer.target_after_batch()?.ask_each(database, b"TYPE", &names)?;
+    for ((name, is_expiring), kind) in keys.iter_mut().zip(kinds) {
         // A key that has disappeared meanwhile may have been a hash whose last field expired.
-        are_hashes.push(matches!(reply.bytes(), b"hash" | b"none"));
-        Ok(())
-    })?;
-    for ((name, is_expiring), is_hash) in keys.iter_mut().zip(are_hashes) {
-        if is_hash && !*is_expiring && writer.fits_key(name) {
-            *is_expiring = !exist(source, writer, (None, database), name)?;
+        if matches!(kind.bytes(), b"hash" | b"none") && !*is_expiring && writer.fits_key(name) {
+            *is_expiring = !exist(&mut source.link, writer, (None, database), name)?;
         }
     }
     Ok(())

@@ -44,7 +44,7 @@ fn each_type_is_copied() {
         format!("XINFO GROUPS => []; XRANGE => []; XINFO STREAM => [last-generated-id 5-0 length :0]; {STREAM}");
     for (value, writes) in [
         (STRING, "MSET k v"),
-        (&format!("{STRING}; PEXPIRETIME k => :4000000000000"), "SET k v, PEXPIREAT k 4000000000000"),
+        (&format!("{STRING}; PEXPIRETIME k => :4000000000000"), "MSET k v, PEXPIREAT k 4000000000000"),
         (LIST, "RPUSH k a b"),
         (SET, "SADD k a b"),
         (SORTED_SET, "ZADD k 1.5 1"),
@@ -65,15 +65,18 @@ fn each_type_is_copied() {
 fn each_difference_is_found() {
     let expiring: &str = &format!("{STRING}; PEXPIRETIME k => :4000000000000");
     for (value, target, expected) in [
-        (STRING, "TYPE k => none", "only the source has it"),
-        (STRING, "TYPE k => list", "the target has a different type"),
+        (STRING, "TYPE k => none; GETRANGE => ''", "only the source has it"),
+        (STRING, "TYPE k => none; PEXPIRETIME => :-2", "only the source has it"),
+        (&format!("STRLEN => :2; {STRING}"), "STRLEN => :1", "the target has a different value"),
+        (LIST, "LLEN => :3", "the target has a different value"),
+        (STRING, "TYPE k => list; GETRANGE => -WRONGTYPE no", "the target has a different type"),
         (STRING, "GETRANGE => w", "the target has a different value & differ in 1 key & Run the same command again"),
         (STRING, "PEXPIRETIME => :4000000000000", "the target has a different TTL"),
         (STRING, "15: SCAN => [0 [x]]", "\"x\" in database 15: only the target has it"),
         (STRING, "0: SCAN => [0 [k x]]; PTTL => :2001", "\"x\" in database 0: only the target has it & !\"k\""),
         (STRING, "0: SCAN => [0 [x]]; PTTL => :1999", EQUAL),
         (STRING, "0: SCAN => [0 [x leasekv:import]]; PTTL x => :-2", EQUAL),
-        (&format!("{STRING}; PEXPIRETIME k => :1"), "TYPE k => none", EQUAL),
+        (&format!("{STRING}; PEXPIRETIME k => :1"), "TYPE k => none; PEXPIRETIME => :-2", EQUAL),
         (expiring, "PEXPIRETIME => :4000000001999", EQUAL),
         (expiring, "PEXPIRETIME => :3999999997999", "the target has a different TTL"),
         (expiring, "PEXPIRETIME => :-1", "the target has a different TTL"),
@@ -102,6 +105,32 @@ fn each_difference_is_found() {
         (STREAM, "XINFO STREAM => [last-generated-id 5-0 entries-added :7]", "the target has a different value"),
     ] {
         assert_has(&import(&sides(value, "", target), ""), expected);
+    }
+}
+
+#[test]
+fn ttls_are_left_unread_only_if_info_shows_that_there_are_none() {
+    const NONE: &str = "INFO => db0:keys=1,expires=0,subexpiry=0";
+    const EXPIRING: &str = "PEXPIRETIME k => :4000000000000";
+    let empty: &str = "TYPE k => string; STRLEN => :0; GETRANGE => ''";
+    let hash: &str = &format!("HPEXPIRETIME k => [:-1 :-1]; {HASH}");
+    for (value, source, target, expected) in [
+        (STRING, NONE, &*format!("INFO => db0:keys=2,expires=1; {EXPIRING}"), "the target has a different TTL"),
+        (hash, NONE, "INFO => db0:keys=2,expires=0,subexpiry=1; HPEXPIRETIME => [:-1 :9]", "a field has a different"),
+        (empty, NONE, "INFO => db0:keys=1,expires=0; TYPE => none; PEXPIRETIME => :-2", "only the source has it"),
+        (STRING, &format!("INFO => db0:keys=1,expires=1; {EXPIRING}"), "INFO => db0:expires=0", "a different TTL"),
+        // This `INFO` does not count the key that `DBSIZE` counts.
+        (STRING, &format!("INFO => db0:keys=0,expires=0; {EXPIRING}"), EXPIRING, "PEXPIREAT k & both sides are equal"),
+    ] {
+        assert_has(&import(&sides(value, source, target), ""), expected);
+    }
+}
+
+#[test]
+fn a_string_may_have_16_mib() {
+    for (length, expected) in [(16 << 20, EQUAL), ((16 << 20) + 1, "not carried over & its value has more than 16 MiB")]
+    {
+        assert_has(&import(&sides(&format!("STRLEN => :{length}; {STRING}"), "", ""), ""), expected);
     }
 }
 
