@@ -4,8 +4,8 @@ use super::answer::{Answer, Answers};
 
 /// The room for writes counts as short below the memory limit divided by this.
 const SHORT_DIVISOR: u64 = 64;
-/// Clients count as the cause of that if they hold the memory limit divided by this.
-const CLIENTS_DIVISOR: u64 = 32;
+/// Clients, or the keys that they track, count as the cause of that if they hold the memory limit divided by this.
+const CAUSE_DIVISOR: u64 = 32;
 
 pub(super) fn notes(answers: &Answers) -> Vec<String> {
     let all = || answers.values().flatten();
@@ -39,9 +39,12 @@ fn short_room(answer: &Answer) -> Option<String> {
     let (member, limit, room) =
         (answer.field("member")?, answer.number("memory_limit")?, answer.number("memory_room")?);
     (room < limit / SHORT_DIVISOR).then(|| {
-        let remedy = match answer.number("mem_clients_normal").filter(|bytes| *bytes >= limit / CLIENTS_DIVISOR) {
-            Some(bytes) => format!("Its clients hold {} MiB: find them by tot-mem in CLIENT LIST", bytes >> 20),
-            None => "Delete keys".to_owned(),
+        let mib = |name| answer.number(name).filter(|bytes| *bytes >= limit / CAUSE_DIVISOR).map(|bytes| bytes >> 20);
+        let remedy = match (mib("mem_clients_normal"), mib("mem_tracked_keys"), answer.field("keys_have_copy")) {
+            (Some(mib), ..) => format!("Its clients hold {mib} MiB: find them by tot-mem in CLIENT LIST"),
+            (_, Some(mib), _) => format!("Tracked keys take {mib} MiB: lower tracking-table-max-keys"),
+            (.., Some("1")) => "A backup or a snapshot holds a copy of its keys: wait for its end".to_owned(),
+            _ => "Delete keys".to_owned(),
         };
         format!(
             "member {member} has {} MiB left for writes, of a memory limit of {} MiB that other programs may share. \
@@ -99,10 +102,19 @@ mod tests {
     }
 
     #[test]
-    fn the_note_names_the_clients_if_they_hold_much() {
-        for (mib, remedy) in [(15, "Delete keys"), (16, "Its clients hold 16 MiB")] {
-            let info = format!("member:1\nmemory_limit:{}\nmemory_room:0\nmem_clients_normal:{}", 512 << 20, mib << 20);
-            assert!(short_room(&Answer { info }).is_some_and(|note| note.contains(remedy)), "{mib} MiB");
+    fn the_note_names_what_has_taken_the_room() {
+        for (clients_mib, tracked_mib, has_copy, remedy) in [
+            (15, 15, 0, "Delete keys"),
+            (16, 0, 1, "Its clients hold 16 MiB"),
+            (15, 16, 1, "Tracked keys take 16 MiB"),
+            (15, 15, 1, "A backup or a snapshot"),
+        ] {
+            let [limit, clients, tracked] = [512, clients_mib, tracked_mib].map(|mib: u64| mib << 20);
+            let info = format!(
+                "member:1\nmemory_limit:{limit}\nmemory_room:0\nmem_clients_normal:{clients}\n\
+                 mem_tracked_keys:{tracked}\nkeys_have_copy:{has_copy}"
+            );
+            assert!(short_room(&Answer { info }).is_some_and(|note| note.contains(remedy)), "{remedy}");
         }
     }
 }

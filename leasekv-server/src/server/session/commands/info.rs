@@ -141,6 +141,8 @@ fn memory(shared: &Shared, to: &mut Lines) {
     to.add_bytes("maxmemory", shared.settings.max_memory.unwrap_or(0) as u64);
     to.add("maxmemory_policy", "noeviction");
     to.add("mem_clients_normal", shared.connections.buffer_usage.bytes());
+    to.add("mem_tracked_keys", shared.member().tracked_bytes());
+    to.add("keys_have_copy", u8::from(shared.keyspace().is_tight_beside_copy()));
     if let Some(process) = shared.keyspace().process().filter(|it| it.limit() < usize::MAX) {
         to.add("memory_limit", process.limit());
         to.add("memory_room", (process.room(0, false) - Threshold::Adding.floor(&**process)).max(0));
