@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tempfile::TempDir;
 
 use crate::server::config::settings::TlsFiles;
 use crate::server::process::stream::Stream;
-use crate::server::process::tls::{Tls, foreign_config};
+use crate::server::process::tls::Tls;
 use crate::simulation::cluster::{LISTEN_PORT, STANDALONE_PORT};
 use crate::simulation::pick;
 use crate::simulation::system::network::address;
@@ -36,8 +39,14 @@ impl Certificate {
         Tls::read(&TlsFiles { certificates, key, authorities: None }).expect("the files are valid")
     }
 
+    /// The default key exchange, P-384, would take half of the tests' time.
     fn for_client(&self) -> Arc<ClientConfig> {
-        foreign_config(Some(&self.0.path().join("cert")), None).expect("the file is valid")
+        #[expect(deprecated, reason = "the server uses this provider too")]
+        let provider = CryptoProvider { kx_groups: vec![ring::kx_group::X25519], ..ring::default_provider() };
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(self.0.path().join("cert")).expect("a file")).expect("a certificate");
+        let config = ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
+        config.expect("ring supports them").with_root_certificates(roots).with_no_client_auth().into()
     }
 }
 
