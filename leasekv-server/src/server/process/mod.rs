@@ -31,6 +31,7 @@
 //! | `x509` | reads the fields of certificates |
 //! | `expiry` | computes the validity period of a certificate chain |
 //! | `algorithms` | finds the algorithms in certificates that cannot be verified |
+//! | `records` | whether a TLS record has arrived in part |
 //! | `tls` | certificates and keys |
 //! | `links` | the connections that this member opens to the others |
 //! | `keep_alive` | sends heartbeats while a long command blocks the event loop |
@@ -56,6 +57,7 @@ mod messages;
 pub(crate) mod node;
 pub(crate) mod problem;
 mod readiness;
+mod records;
 pub(crate) mod service;
 mod sharing;
 #[cfg_attr(test, expect(dead_code, reason = "the simulation has its own"))]

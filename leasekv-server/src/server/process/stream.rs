@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 
+use super::records::RecordSocket;
 use super::system::{self, TcpStream};
 use crate::redis::buffer;
 
@@ -26,7 +27,7 @@ pub(crate) enum Stream {
     /// Without TLS.
     Plain(TcpStream),
     /// With TLS, opened by the other side.
-    Accepted(Box<StreamOwned<ServerConnection, TcpStream>>),
+    Accepted(Box<StreamOwned<ServerConnection, RecordSocket>>),
     /// With TLS, opened by this side.
     Opened(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
@@ -35,7 +36,7 @@ impl Stream {
     pub(crate) fn socket(&mut self) -> &mut TcpStream {
         match self {
             Stream::Plain(socket) => socket,
-            Stream::Accepted(stream) => &mut stream.sock,
+            Stream::Accepted(stream) => &mut stream.sock.socket,
             Stream::Opened(stream) => &mut stream.sock,
         }
     }
@@ -44,7 +45,7 @@ impl Stream {
     pub(crate) fn unread_bytes(&self) -> usize {
         super::system::unread_bytes(match self {
             Stream::Plain(socket) => socket,
-            Stream::Accepted(stream) => &stream.sock,
+            Stream::Accepted(stream) => &stream.sock.socket,
             Stream::Opened(stream) => &stream.sock,
         })
     }
@@ -89,13 +90,13 @@ impl Stream {
         }
     }
 
-    /// The memory that rustls takes for records. It does not report one that has arrived in part, so that is assumed
-    /// `amid_long_input`.
+    /// The memory that rustls takes for records. It keeps the buffer of the last one until the next read, which may
+    /// have to wait `amid_long_input`.
     pub(crate) fn tls_bytes(&mut self, amid_long_input: bool) -> usize {
         let Stream::Accepted(stream) = self else { return 0 };
         // Each read processes its packets, so this call only returns the sizes.
         let Ok(sizes) = stream.conn.process_new_packets() else { return 0 };
-        let has_record = amid_long_input || sizes.plaintext_bytes_to_read() > 0;
+        let has_record = amid_long_input || stream.sock.position.is_within_record() || sizes.plaintext_bytes_to_read() > 0;
         sizes.tls_bytes_to_write() + if has_record { RECEIVED_RECORD_BYTES } else { 0 }
     }
 
@@ -179,7 +180,7 @@ impl Write for Stream {
 
 /// Writes all buffered TLS records to the socket. rustls's own `flush` reports success after writing only some of them,
 /// which would leave the end of a reply unsent.
-fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) -> io::Result<()> {
+fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut impl Write) -> io::Result<()> {
     while connection.wants_write() {
         match connection.write_tls(socket) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),

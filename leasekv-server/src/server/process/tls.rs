@@ -28,6 +28,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, Server
 use super::algorithms::{self, KEY_TYPES, Unsupported};
 use super::expiry;
 use super::node::Node;
+use super::records::{Position, RecordSocket};
 use super::stream::Stream;
 use super::system::TcpStream;
 use crate::server::config::files::{FileError, Source};
@@ -371,6 +372,7 @@ impl Tls {
 }
 
 fn accept_with(config: Arc<ServerConfig>, socket: TcpStream) -> Result<Stream, rustls::Error> {
+    let socket = RecordSocket { socket, position: Position::default() };
     Ok(Stream::Accepted(Box::new(StreamOwned::new(ServerConnection::new(config)?, socket))))
 }
 

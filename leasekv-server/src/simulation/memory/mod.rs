@@ -40,8 +40,7 @@ const KIB: usize = 1 << 10;
 /// What a connection may take beyond its count, without and with TLS.
 const CONNECTION_BYTES: usize = 3 * KIB;
 const TLS_CONNECTION_BYTES: usize = 12 * KIB;
-/// What rustls takes in addition, without reporting it, while a record is received or sent only in part.
-const RECEIVED_RECORD_BYTES: usize = 32 * KIB;
+/// rustls reports only the unsent rest of a record, but keeps all of it.
 const SENT_RECORD_BYTES: usize = 16 * KIB;
 /// What the server may keep for all connections together, such as statistics.
 const SERVER_BYTES: usize = 256 * KIB;
@@ -83,7 +82,6 @@ impl Run {
         self.most_reply_bytes = self.most_reply_bytes.max(after.reply_bytes);
         self.most_watch_bytes = self.most_watch_bytes.max(after.watch_bytes);
         let constant = before.connections.max(after.connections) * self.connection_bytes
-            + self.pool.sending_with_tls() * RECEIVED_RECORD_BYTES
             + before.stalled_with_tls.max(after.stalled_with_tls) * SENT_RECORD_BYTES
             + SERVER_BYTES
             + self.most_watch_bytes * WATCHED_BYTES_PER_BYTE

@@ -67,18 +67,12 @@ impl Client {
         let _ = self.stream.flush();
         while self.reads && self.stream.read(buffer).is_ok_and(|count| count > 0) {}
     }
-
-    fn is_sending_with_tls(&self) -> bool {
-        matches!(&self.stream, Stream::Opened(stream) if stream.conn.wants_write() || !stream.sock.has_sent_all())
-    }
 }
 
 /// The first client is the writer, which causes what the others wait for. It always reads its replies.
 pub(super) struct Pool {
     clients: Vec<Client>,
     buffer: Vec<u8>,
-    /// The clients with TLS that had bytes on their way after the last exchange.
-    sending_with_tls: usize,
 }
 
 impl Pool {
@@ -97,17 +91,12 @@ impl Pool {
         };
         let clients = (0..=count).map(connect).collect();
         deliver_all();
-        Pool { clients, buffer: vec![0; 64 << 10], sending_with_tls: 0 }
+        Pool { clients, buffer: vec![0; 64 << 10] }
     }
 
     pub(super) fn exchange(&mut self) {
         self.clients.iter_mut().for_each(|client| client.exchange(&mut self.buffer));
         deliver_all();
-        self.sending_with_tls = self.clients.iter().filter(|client| client.is_sending_with_tls()).count();
-    }
-
-    pub(super) fn sending_with_tls(&self) -> usize {
-        self.sending_with_tls
     }
 
     /// Lets most or all clients send `requests`. They then read their replies, or stall.

@@ -65,14 +65,6 @@ impl TcpStream {
         self.peek(&mut [0]).is_err() && with_network(|network| network.undelivered_bytes(self.0.other_end())) == 0
     }
 
-    /// Whether the other end has read all that this one has sent.
-    pub(in crate::simulation) fn has_sent_all(&self) -> bool {
-        let other = self.0.other_end();
-        with_network(|it| {
-            it.undelivered_bytes(self.0) == 0 && !it.read(other, &mut [0], true).is_ok_and(|count| count > 0)
-        })
-    }
-
     /// Sets the size of the buffer for input; with `None`, to the usual one.
     pub(in crate::simulation) fn set_receive_buffer(&self, bytes: Option<usize>) {
         with_network(|network| network.set_receive_buffer(self.0, bytes));
