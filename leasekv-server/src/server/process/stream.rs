@@ -96,7 +96,8 @@ impl Stream {
         let Stream::Accepted(stream) = self else { return 0 };
         // Each read processes its packets, so this call only returns the sizes.
         let Ok(sizes) = stream.conn.process_new_packets() else { return 0 };
-        let has_record = amid_long_input || stream.sock.position.is_within_record() || sizes.plaintext_bytes_to_read() > 0;
+        let has_record =
+            amid_long_input || stream.sock.position.is_within_record() || sizes.plaintext_bytes_to_read() > 0;
         sizes.tls_bytes_to_write() + if has_record { RECEIVED_RECORD_BYTES } else { 0 }
     }
 

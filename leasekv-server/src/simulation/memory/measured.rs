@@ -35,6 +35,8 @@ pub(super) struct State {
     pub log_bytes: usize,
     /// What the budget counts for the connections.
     pub client_bytes: usize,
+    /// The unsent replies among that.
+    pub output_bytes: usize,
     /// What it counts for tracked keys, and for messages that await delivery.
     pub held_bytes: usize,
     /// What it counts for the requests and replies that pass through the member, and their lines for `MONITOR`.
@@ -117,6 +119,7 @@ impl Measured {
             key_bytes: shared.keyspace().key_footprint(),
             log_bytes: member.consensus().log().bytes(),
             client_bytes: usage.bytes() - usage.expected,
+            output_bytes: usage.replies - usage.expected,
             member_bytes: member.buffered_bytes() + shared.connections.monitors.held_bytes,
             held_bytes: member.tracked_bytes() + member.keyspace().channels().message_bytes(),
             reply_bytes: member.reply_bytes() + REPLY_SLOT_BYTES * unanswered,
@@ -126,6 +129,10 @@ impl Measured {
             stalled_with_tls: shared.connections.iter().filter(is_stalled_with_tls).count(),
             requests: member.stats().waiting,
         }
+    }
+
+    pub(super) fn budget_bytes(&self) -> usize {
+        self.server.shared.budget.bytes
     }
 
     fn sent_bytes(&self) -> usize {

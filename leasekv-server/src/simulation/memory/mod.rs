@@ -49,7 +49,9 @@ const QUEUE_BYTES_PER_REQUEST: usize = 512;
 /// So do its buffers for the replies of a turn, up to this size.
 const REPLY_BUFFER_BYTES: usize = 3 << 20;
 /// The keyspace keeps a client's watches until the log has removed them. It limits their number.
-const WATCHED_BYTES_PER_BYTE: usize = 6;
+const WATCHED_BYTES_PER_BYTE: usize = 2;
+/// Writes are gathered into one log entry at a time, up to this size. Its buffer grows by doubling.
+const ENTRY_BYTES: usize = 1 << 20;
 
 struct Run {
     server: Measured,
@@ -64,6 +66,23 @@ struct Run {
 }
 
 impl Run {
+    fn start(has_tls: bool, budgets_mib: &[usize], rng: &mut Xoshiro256PlusPlus) -> Run {
+        let mut system = System::new(rng.random(), Duration::from_micros(10));
+        system.network.buffer_bytes = pick(&[10 * KIB, 70 * KIB, 140 * KIB], rng);
+        (system.network.traces_bytes, system.hides_allocations) = (false, true);
+        system::with(|present| *present = system);
+        let certificate = has_tls.then(Certificate::new);
+        Run {
+            server: Measured::start(certificate.as_ref().map(Certificate::for_server), pick(budgets_mib, rng) << 20),
+            pool: Pool::connect(rng.random_range(30..50), certificate.as_ref(), rng),
+            connection_bytes: if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
+            working_bytes: 0,
+            most_requests: 0,
+            most_reply_bytes: 0,
+            most_watch_bytes: 0,
+        }
+    }
+
     /// Takes turns for `time`, and checks each phase.
     fn play_for(&mut self, time: Duration) -> Result<(), String> {
         let end = system::with_network(|network| network.now) + time;
@@ -88,7 +107,9 @@ impl Run {
             + self.most_requests * QUEUE_BYTES_PER_REQUEST
             + REPLY_BUFFER_BYTES.min(2 * self.most_reply_bytes);
         let known = before.known_bytes().max(after.known_bytes());
-        let passing = self.working_bytes + before.largest_bytes.max(after.largest_bytes) + 2 * sent_bytes;
+        let entry_bytes = after.log_bytes.saturating_sub(before.log_bytes).min(ENTRY_BYTES);
+        let moved_bytes = before.largest_bytes.max(after.largest_bytes).max(2 * entry_bytes);
+        let passing = self.working_bytes + moved_bytes + 2 * sent_bytes;
         for (what, bytes, allowed) in [
             ("after a phase", after.live_bytes, after.known_bytes() + constant),
             ("at the peak of a phase", peak_bytes, known + constant + passing),
@@ -128,21 +149,8 @@ impl Run {
 /// Plays `loads` one after the other, with a random pool and random limits.
 fn play(seed: u64, has_tls: bool, loads: &[Load]) -> Result<(), String> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let mut system = System::new(rng.random(), Duration::from_micros(10));
-    system.network.buffer_bytes = pick(&[10 * KIB, 70 * KIB, 140 * KIB], &mut rng);
-    (system.network.traces_bytes, system.hides_allocations) = (false, true);
-    system::with(|present| *present = system);
-    let certificate = has_tls.then(Certificate::new);
-    let budget_bytes = pick(&[1, 8, 100], &mut rng) << 20;
-    let mut run = Run {
-        server: Measured::start(certificate.as_ref().map(Certificate::for_server), budget_bytes),
-        pool: Pool::connect(rng.random_range(30..50), certificate.as_ref(), &mut rng),
-        connection_bytes: if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
-        working_bytes: 0,
-        most_requests: 0,
-        most_reply_bytes: 0,
-        most_watch_bytes: 0,
-    };
+    let mut run = Run::start(has_tls, &[1, 8, 100], &mut rng);
+    let budget_bytes = run.server.budget_bytes();
     let context = |what| format!("seed {seed}, TLS {has_tls}, budget {budget_bytes}, {loads:?}: {what}");
     for load in [Load::Keys].iter().chain(loads) {
         run.play(*load, &mut rng).map_err(|what| context(format!("in {load:?}, {what}")))?;
@@ -179,4 +187,20 @@ fn the_counts_equal_the_allocators_under_mixed_loads() {
 #[ignore = "slow: .ci/long simulation"]
 fn the_counts_equal_the_allocators_in_thousands_of_seeds() {
     assert_counted(random_runs(seeds_from_env().unwrap_or(0..1_000)));
+}
+
+#[test]
+fn slow_readers_of_pipelines_exceed_the_budget_by_about_a_half() -> Result<(), String> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(0);
+    let mut run = Run::start(false, &[8], &mut rng);
+    run.play(Load::Keys, &mut rng)?;
+    // The first two take the whole budget. An equal share for each of the others would double it.
+    for (clients, count) in [(1..3, 3_000), (3..31, 300)] {
+        run.pool.send_and_stall(clients, &b"GET medium\r\n".repeat(count));
+        run.play_for(SECOND / 10)?;
+    }
+    let bytes = run.server.state().output_bytes;
+    // Admission relies on estimates of the replies, so they pass the ceiling of 12 MiB a little.
+    assert!((8 << 20..13 << 20).contains(&bytes), "the unsent replies take {bytes} bytes");
+    Ok(())
 }

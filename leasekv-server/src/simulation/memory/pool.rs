@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
+use std::ops::Range;
 use std::sync::Arc;
 
 use rand::RngExt;
@@ -105,6 +106,13 @@ impl Pool {
         for client in self.clients[1..].iter_mut().filter(|_| !requests.is_empty() && rng.random_bool(share)) {
             client.unsent.extend(requests);
             client.reads = reads;
+        }
+    }
+
+    pub(super) fn send_and_stall(&mut self, clients: Range<usize>, requests: &[u8]) {
+        for client in &mut self.clients[clients] {
+            client.unsent.extend(requests);
+            client.reads = false;
         }
     }
 
