@@ -1,24 +1,34 @@
 //! Encodes the *items* that are stored on disk, such as log entries. Each frame (checksummed block) of a file holds a
 //! sequence of items.
 //!
-//! An item is a tag byte followed by its fields. Numbers are LEB128 varints. This module must treat the contents of
-//! entries and snapshots as opaque bytes.
+//! An item is a tag byte followed by its fields. Numbers are LEB128 varints. That is postcard's encoding of [`Item`],
+//! so the order of its variants and fields is part of the disk format. This module must treat the contents of entries
+//! and snapshots as opaque bytes.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The state besides the log that a replica must never forget.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     pub term: u64,
     /// The replica that got this replica's vote in the current term; `None` if it has not voted.
+    #[serde(serialize_with = "write_vote", deserialize_with = "read_vote")]
     pub vote: Option<u16>,
     /// A random number that changes whenever the replica loses its stored state, so that peers can detect the loss.
     pub incarnation: u32,
 }
 
 /// One record in a file, such as a log entry or a part of a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Item<'a> {
+    /// No item has the tag 0, so that zeros cannot be read as items.
+    Invalid(Never),
     /// The owner of the directory. This is the first item in the directory's header file.
-    Owner { cluster: u128, replica: u16 },
+    Owner {
+        #[serde(with = "postcard::fixint::le")]
+        cluster: u128,
+        replica: u16,
+    },
     /// The beginning of a log segment. Always its first item.
     Begin {
         segment: u64,
@@ -33,7 +43,12 @@ pub(super) enum Item<'a> {
     /// An instruction to discard all entries after this index.
     TruncateAfter(u64),
     /// An entry of the log. It replaces an existing entry at its index, and invalidates all later entries.
-    Entry { index: u64, term: u64, bytes: &'a [u8] },
+    Entry {
+        index: u64,
+        term: u64,
+        #[serde(serialize_with = "write_bytes")]
+        bytes: &'a [u8],
+    },
     /// The beginning of a snapshot. Always its first item.
     Snapshot {
         /// The index of the last entry that the snapshot covers.
@@ -41,10 +56,11 @@ pub(super) enum Item<'a> {
         /// The term of the last entry that the snapshot covers.
         term: u64,
         /// The application's metadata for the snapshot, as opaque bytes.
+        #[serde(serialize_with = "write_bytes")]
         extra: &'a [u8],
     },
     /// A part of a snapshot.
-    Piece(&'a [u8]),
+    Piece(#[serde(serialize_with = "write_bytes")] &'a [u8]),
     /// The end of a snapshot. Always its last item.
     End {
         /// The total length of the snapshot's pieces, in bytes.
@@ -54,86 +70,35 @@ pub(super) enum Item<'a> {
         log_from: u64,
     },
     /// A piece of metadata, stored in a numbered slot. It replaces the slot's previous value.
-    Metadata { key: u8, bytes: &'a [u8] },
+    Metadata {
+        key: u8,
+        #[serde(serialize_with = "write_bytes")]
+        bytes: &'a [u8],
+    },
 }
 
-const OWNER: u8 = 1;
-const BEGIN: u8 = 2;
-const HARD_STATE: u8 = 3;
-const TRUNCATE_AFTER: u8 = 4;
-const ENTRY: u8 = 5;
-const SNAPSHOT: u8 = 6;
-const PIECE: u8 = 7;
-const END: u8 = 8;
-const METADATA: u8 = 9;
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Never {}
 
 impl Item<'_> {
     /// Appends the encoded item to the body of a frame.
     pub(super) fn write(&self, to: &mut Vec<u8>) {
-        match *self {
-            Item::Owner { cluster, replica } => {
-                to.push(OWNER);
-                to.extend_from_slice(&cluster.to_le_bytes());
-                write_number(u64::from(replica), to);
-            }
-            Item::Begin { segment, previous_bytes, last_index } => {
-                to.push(BEGIN);
-                write_number(segment, to);
-                write_number(previous_bytes, to);
-                write_number(last_index, to);
-            }
-            Item::HardState(state) => {
-                to.push(HARD_STATE);
-                write_number(state.term, to);
-                // 0 means that the replica has not voted.
-                write_number(state.vote.map_or(0, |id| u64::from(id) + 1), to);
-                write_number(u64::from(state.incarnation), to);
-            }
-            Item::TruncateAfter(index) => {
-                to.push(TRUNCATE_AFTER);
-                write_number(index, to);
-            }
-            Item::Entry { index, term, bytes } => {
-                to.push(ENTRY);
-                write_number(index, to);
-                write_number(term, to);
-                write_bytes(bytes, to);
-            }
-            Item::Snapshot { index, term, extra } => {
-                to.push(SNAPSHOT);
-                write_number(index, to);
-                write_number(term, to);
-                write_bytes(extra, to);
-            }
-            Item::Piece(bytes) => {
-                to.push(PIECE);
-                write_bytes(bytes, to);
-            }
-            Item::End { bytes, log_from } => {
-                to.push(END);
-                write_number(bytes, to);
-                write_number(log_from, to);
-            }
-            Item::Metadata { key, bytes } => {
-                to.push(METADATA);
-                to.push(key);
-                write_bytes(bytes, to);
-            }
-        }
+        postcard::serialize_with_flavor(self, to).expect("writing to memory cannot fail");
     }
 }
 
-fn write_number(mut number: u64, to: &mut Vec<u8>) {
-    while number >= 0x80 {
-        to.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    to.push(number as u8);
+/// Writes the bytes in one piece. By default, serde would write them one at a time, with the same result.
+fn write_bytes<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_bytes(bytes)
 }
 
-fn write_bytes(bytes: &[u8], to: &mut Vec<u8>) {
-    write_number(bytes.len() as u64, to);
-    to.extend_from_slice(bytes);
+/// Writes the ID plus 1, or 0 if the replica has not voted.
+fn write_vote<S: Serializer>(vote: &Option<u16>, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_u32(vote.map_or(0, |id| u32::from(id) + 1))
+}
+
+fn read_vote<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
+    u32::deserialize(from)?.checked_sub(1).map(u16::try_from).transpose().map_err(de::Error::custom)
 }
 
 /// A reader for the items in the body of a frame.
@@ -163,73 +128,11 @@ impl<'a> Items<'a> {
         let Some(&kind) = self.body.get(self.at) else {
             return Ok(None);
         };
-        self.at += 1;
-        let item = match kind {
-            OWNER => Item::Owner {
-                cluster: u128::from_le_bytes(self.take(16)?.try_into().expect("16 bytes")),
-                replica: self.narrow_number()?,
-            },
-            BEGIN => {
-                Item::Begin { segment: self.number()?, previous_bytes: self.number()?, last_index: self.number()? }
-            }
-            HARD_STATE => Item::HardState(HardState {
-                term: self.number()?,
-                vote: match self.narrow_number::<u32>()?.checked_sub(1) {
-                    None => None,
-                    Some(id) => Some(u16::try_from(id).map_err(|_| too_large(u64::from(id)))?),
-                },
-                incarnation: self.narrow_number()?,
-            }),
-            TRUNCATE_AFTER => Item::TruncateAfter(self.number()?),
-            ENTRY => Item::Entry { index: self.number()?, term: self.number()?, bytes: self.bytes()? },
-            SNAPSHOT => Item::Snapshot { index: self.number()?, term: self.number()?, extra: self.bytes()? },
-            PIECE => Item::Piece(self.bytes()?),
-            END => Item::End { bytes: self.number()?, log_from: self.number()? },
-            METADATA => Item::Metadata { key: self.take(1)?[0], bytes: self.bytes()? },
-            _ => return Err(format!("an item of unknown kind {kind}")),
-        };
+        let (item, rest) = postcard::take_from_bytes(&self.body[self.at..])
+            .map_err(|error| format!("an item of kind {kind} that cannot be decoded: {error}"))?;
+        self.at = self.body.len() - rest.len();
         Ok(Some(item))
     }
-
-    fn take(&mut self, length: usize) -> Result<&'a [u8], String> {
-        let rest = &self.body[self.at..];
-        let bytes = rest.get(..length).ok_or_else(|| {
-            let left = rest.len();
-            format!("an item needs {length} more bytes, but its frame has only {left}")
-        })?;
-        self.at += length;
-        Ok(bytes)
-    }
-
-    fn number(&mut self) -> Result<u64, String> {
-        let mut number = 0;
-        for position in 0..10 {
-            let byte = self.take(1)?[0];
-            let bits = u64::from(byte & 0x7F);
-            if position == 9 && bits > 1 {
-                break;
-            }
-            number |= bits << (7 * position);
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err("a number of more than 64 bits".to_owned())
-    }
-
-    fn narrow_number<N: TryFrom<u64>>(&mut self) -> Result<N, String> {
-        let number = self.number()?;
-        N::try_from(number).map_err(|_| too_large(number))
-    }
-
-    fn bytes(&mut self) -> Result<&'a [u8], String> {
-        let length = self.narrow_number()?;
-        self.take(length)
-    }
-}
-
-fn too_large(number: u64) -> String {
-    format!("the number {number}, which is too large for its field")
 }
 
 #[cfg(test)]
@@ -266,6 +169,27 @@ mod tests {
     }
 
     #[test]
+    fn items_have_the_bytes_that_the_page_of_the_format_describes() {
+        let expected: [&[u8]; 10] = [
+            b"\x01\xfa\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xcd\xd7\x02",
+            b"\x02\x01\x7f\x80\x01",
+            b"\x03\0\0\0",
+            b"\x03\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x80\x80\x04\xff\xff\xff\xff\x0f",
+            b"\x04\xac\x02",
+            b"\x05\x80\x80\x80\x80\x80\x80\x80\x80\x80\x01\xff\x7f\x0cwhat it says",
+            b"\x06\x04\x02\x0412 s",
+            b"\x07\0",
+            b"\x08\x80\x80\x01\0",
+            b"\x09\xff\x12who the others are",
+        ];
+        for (item, expected) in all().iter().zip(expected) {
+            let mut bytes = Vec::new();
+            item.write(&mut bytes);
+            assert_eq!(bytes, expected, "{item:?}");
+        }
+    }
+
+    #[test]
     fn items_are_read_back() {
         let mut body = Vec::new();
         all().iter().for_each(|item| item.write(&mut body));
@@ -290,8 +214,12 @@ mod tests {
 
     #[test]
     fn what_no_item_can_be_is_refused() {
-        let bad: [&[u8]; 4] = [
+        let bad: [&[u8]; 7] = [
             &[0],
+            &[0, 0, 0],
+            // A vote for replica 2^16, and the incarnation 2^32.
+            &[3, 1, 0x81, 0x80, 4, 1],
+            &[3, 1, 1, 0x80, 0x80, 0x80, 0x80, 0x10],
             &[99, 1, 2, 3],
             // Numbers with more than 64 bits: one with 71 and one with 65.
             &[4, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1],
