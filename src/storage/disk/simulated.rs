@@ -170,12 +170,14 @@ impl SimulatedDisk {
     }
 
     /// How many calls have tried to modify the disk since the faults were set. Failed calls count too.
-    pub fn calls(&self) -> u64 {
+    #[cfg(test)]
+    pub(super) fn calls(&self) -> u64 {
         self.disk().calls
     }
 
     /// Whether a simulated crash has halted the disk; see [`Faults::stop_at`].
-    pub fn is_stopped(&self) -> bool {
+    #[cfg(test)]
+    pub(super) fn is_stopped(&self) -> bool {
         self.disk().is_stopped
     }
 
@@ -227,7 +229,8 @@ impl SimulatedDisk {
     /// # Panics
     ///
     /// If the file has no such byte.
-    pub fn flip(&self, name: &str, byte: usize, bits: u8) {
+    #[cfg(test)]
+    pub(super) fn flip(&self, name: &str, byte: usize, bits: u8) {
         let mut disk = self.disk();
         let file = disk.names[name];
         let file = disk.files.get_mut(&file).expect("a name refers to an existing file");
@@ -239,7 +242,8 @@ impl SimulatedDisk {
     }
 
     /// The names and lengths in bytes of all files.
-    pub fn lengths(&self) -> Vec<(String, usize)> {
+    #[cfg(test)]
+    pub(super) fn lengths(&self) -> Vec<(String, usize)> {
         let disk = self.disk();
         let length = |(name, file): (&String, &u64)| (name.clone(), disk.files[file].visible.len());
         disk.names.iter().map(length).collect()
