@@ -9,12 +9,10 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
 
 use super::wire::{ReadEntry, WireLogId, WireReceipt, read_index, read_log_id, read_receipt, read_term, read_time};
-use crate::consensus::message::{
-    Append, AppendResponse, Receipt, SnapshotPart, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use crate::consensus::message::{Append, AppendResponse, SnapshotPart, SnapshotResponse, VoteRequest, VoteResponse};
 use crate::consensus::{Body, Incarnation, Index, LogId, Message};
 use crate::id::Id;
-use crate::kv::{AnswerReport, Command, Operation, Request};
+use crate::kv::{AnswerReport, Operation, Request};
 use crate::replica::PeerMessage;
 use crate::text::abridged;
 
@@ -49,7 +47,7 @@ pub enum DecodeError {
     /// The datagram is not JSON, or a key of its type has the wrong kind of value. Holds the parser's error.
     Json(serde_json::Error),
     /// A required key is missing.
-    Missing { message_type: &'static str, key: &'static str },
+    Missing { message_type: String, key: &'static str },
     /// A number exceeds [`MAX_NUMBER`](super::MAX_NUMBER).
     Number,
     /// The client's request ID (`MID`) is longer than [`MAX_MID_BYTES`](super::MAX_MID_BYTES). Holds the actual length.
@@ -77,15 +75,7 @@ impl fmt::Display for DecodeError {
     }
 }
 
-impl std::error::Error for DecodeError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            DecodeError::Text(error) => Some(error),
-            DecodeError::Json(error) => Some(error),
-            _ => None,
-        }
-    }
-}
+impl std::error::Error for DecodeError {}
 
 /// The JSON fields of all message types that a replica receives. Unknown fields are ignored.
 #[derive(Deserialize)]
@@ -206,161 +196,106 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for UsedKeys<'_, A> {
 pub fn decode(bytes: &[u8]) -> Result<Incoming, DecodeError> {
     // Validate UTF-8 once for the whole datagram. `serde_json` would validate each string separately, which takes three
     // times as long.
-    decode_any(std::str::from_utf8(bytes).map_err(DecodeError::Text)?)
-}
-
-/// Like [`decode`], for a datagram that is known to be UTF-8.
-///
-/// # Errors
-///
-/// For the same reasons as [`decode`].
-pub(crate) fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
+    let text = std::str::from_utf8(bytes).map_err(DecodeError::Text)?;
     // serde would also fill a struct from an array, by position.
     if !text.trim_ascii_start().starts_with('{') {
         return Err(DecodeError::NotAnObject);
     }
     let datagram = parse(text).map_err(DecodeError::Json)?;
-    match &*datagram.r#type {
-        "get" => datagram.request("get", |datagram| {
-            let key = required(datagram.key.take(), "get", "key")?;
-            Ok(Operation::Get { key })
-        }),
-        "put" => datagram.request("put", |datagram| {
-            let key = required(datagram.key.take(), "put", "key")?;
-            let value = required(datagram.value.take(), "put", "value")?;
-            Ok(Operation::Put { key, value })
-        }),
-        "append" => datagram.peer_message("append", |datagram| {
-            let entries = required(datagram.entries.take(), "append", "entries")?;
-            Ok(Body::Append(Append {
-                previous: datagram.log_id(datagram.previous, "append", "previous")?,
-                entries: entries.into_iter().map(|it| it.0).collect::<Option<_>>().ok_or(DecodeError::Number)?,
-                commit: datagram.index(datagram.commit, "append", "commit")?,
-                response_wanted: datagram.response.unwrap_or(true),
-                deferred: datagram.deferred.unwrap_or(false),
-                in_doubt: datagram.in_doubt.unwrap_or(false),
-                route: datagram.route.take().unwrap_or_default(),
-                receipts: datagram.receipts()?,
-                sent_at: read_time(required(datagram.sent_ns, "append", "sent_ns")?),
-            }))
-        }),
-        "append_response" => datagram.peer_message("append_response", |datagram| {
-            Ok(Body::AppendResponse(AppendResponse {
-                receipts: datagram.receipts()?,
-                commit: datagram.index(datagram.commit, "append_response", "commit")?,
-                sent_at: read_time(required(datagram.sent_ns, "append_response", "sent_ns")?),
-            }))
-        }),
-        "snapshot" => datagram.peer_message("snapshot", |datagram| {
-            let firsts = datagram.whole.take();
-            let read = |firsts: Vec<WireLogId>| firsts.into_iter().map(read_log_id).collect();
-            let whole = match firsts.map(read) {
-                None => None,
-                Some(read) => Some(Option::ok_or(read, DecodeError::Number)?),
-            };
-            Ok(Body::Snapshot(SnapshotPart {
-                last: datagram.log_id(datagram.last, "snapshot", "last")?,
-                start: datagram.index(datagram.start, "snapshot", "start")?.0,
-                end: datagram.index(datagram.end, "snapshot", "end")?.0,
-                whole,
-                configuration: None,
-                in_doubt: datagram.in_doubt.unwrap_or(false),
-                items: required(datagram.text.take(), "snapshot", "text")?.into_bytes(),
-                sent_at: read_time(required(datagram.sent_ns, "snapshot", "sent_ns")?),
-            }))
-        }),
-        "snapshot_response" => datagram.peer_message("snapshot_response", |datagram| {
-            let message_type = "snapshot_response";
-            Ok(Body::SnapshotResponse(SnapshotResponse {
-                last: datagram.log_id(datagram.last, message_type, "last")?,
-                have: datagram.index(datagram.have, message_type, "have")?.0,
-                sent_at: read_time(required(datagram.sent_ns, message_type, "sent_ns")?),
-            }))
-        }),
-        "pre_vote" => {
-            datagram.peer_message("pre_vote", |datagram| Ok(Body::PreVote(datagram.vote_request("pre_vote")?)))
-        }
-        "vote" => datagram.peer_message("vote", |datagram| Ok(Body::Vote(datagram.vote_request("vote")?))),
-        "pre_vote_response" => datagram.peer_message("pre_vote_response", |datagram| {
-            let response = datagram.vote_response("pre_vote_response")?;
-            Ok(Body::PreVoteResponse(response))
-        }),
-        "vote_response" => datagram
-            .peer_message("vote_response", |datagram| Ok(Body::VoteResponse(datagram.vote_response("vote_response")?))),
-        "timeout_now" => datagram.peer_message("timeout_now", |_| Ok(Body::TimeoutNow)),
-        unknown => Err(DecodeError::Type(unknown.to_owned())),
-    }
+    if matches!(&*datagram.r#type, "get" | "put") { request(datagram) } else { peer_message(datagram) }
 }
 
-fn required<T>(field: Option<T>, message_type: &'static str, key: &'static str) -> Result<T, DecodeError> {
-    field.ok_or(DecodeError::Missing { message_type, key })
+fn request(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
+    let required = Required(&datagram.r#type);
+    let mid = required.value(datagram.mid, "MID")?;
+    if mid.len() > super::MAX_MID_BYTES {
+        return Err(DecodeError::Mid(mid.len()));
+    }
+    let key = required.value(datagram.key, "key")?;
+    let operation = match &*datagram.r#type {
+        "get" => Operation::Get { key },
+        _ => Operation::Put { key, value: required.value(datagram.value, "value")? },
+    };
+    Ok(Incoming::Request { to: datagram.dst, request: Request { client: datagram.src, mid, operation } })
 }
 
-impl Datagram<'_> {
-    fn request(
-        mut self,
-        message_type: &'static str,
-        operation: impl FnOnce(&mut Self) -> Result<Operation, DecodeError>,
-    ) -> Result<Incoming, DecodeError> {
-        let mid = required(self.mid.take(), message_type, "MID")?;
-        if mid.len() > super::MAX_MID_BYTES {
-            return Err(DecodeError::Mid(mid.len()));
-        }
-        let operation = operation(&mut self)?;
-        Ok(Incoming::Request { to: self.dst, request: Request { client: self.src, mid, operation } })
+fn peer_message(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
+    let required = Required(&datagram.r#type);
+    let last = || required.log_id(datagram.last, "last");
+    let sent_at = || required.value(datagram.sent_ns, "sent_ns").map(read_time);
+    let vote_request = || Ok(VoteRequest { last: last()?, leader_suspected: datagram.suspicion.unwrap_or(false) });
+    let vote_response = || Ok(VoteResponse { granted: required.value(datagram.granted, "granted")?, last: last()? });
+    let body = match &*datagram.r#type {
+        "append" => Body::Append(Append {
+            entries: read_all(required.value(datagram.entries, "entries")?, |it| it.0)?,
+            previous: required.log_id(datagram.previous, "previous")?,
+            commit: required.index(datagram.commit, "commit")?,
+            response_wanted: datagram.response.unwrap_or(true),
+            deferred: datagram.deferred.unwrap_or(false),
+            in_doubt: datagram.in_doubt.unwrap_or(false),
+            route: datagram.route.unwrap_or_default(),
+            receipts: read_all(datagram.receipts.unwrap_or_default(), read_receipt)?,
+            sent_at: sent_at()?,
+        }),
+        "append_response" => Body::AppendResponse(AppendResponse {
+            receipts: read_all(datagram.receipts.unwrap_or_default(), read_receipt)?,
+            commit: required.index(datagram.commit, "commit")?,
+            sent_at: sent_at()?,
+        }),
+        "snapshot" => Body::Snapshot(SnapshotPart {
+            whole: datagram.whole.map(|firsts| read_all(firsts, read_log_id)).transpose()?,
+            last: last()?,
+            start: required.index(datagram.start, "start")?.0,
+            end: required.index(datagram.end, "end")?.0,
+            configuration: None,
+            in_doubt: datagram.in_doubt.unwrap_or(false),
+            items: required.value(datagram.text, "text")?.into_bytes(),
+            sent_at: sent_at()?,
+        }),
+        "snapshot_response" => Body::SnapshotResponse(SnapshotResponse {
+            last: last()?,
+            have: required.index(datagram.have, "have")?.0,
+            sent_at: sent_at()?,
+        }),
+        "pre_vote" => Body::PreVote(vote_request()?),
+        "vote" => Body::Vote(vote_request()?),
+        "pre_vote_response" => Body::PreVoteResponse(vote_response()?),
+        "vote_response" => Body::VoteResponse(vote_response()?),
+        "timeout_now" => Body::TimeoutNow,
+        unknown => return Err(DecodeError::Type(unknown.to_owned())),
+    };
+    let term = read_term(required.value(datagram.term, "term")?).ok_or(DecodeError::Number)?;
+    let incarnation = Incarnation(required.value(datagram.life, "life")?);
+    let report = match (datagram.applied, datagram.settled) {
+        (None, None) => None,
+        (applied, settled) => Some(AnswerReport {
+            applied: required.index(applied, "applied")?,
+            settled: required.index(settled, "settled")?,
+            forgotten: required.index(datagram.forgotten.or(Some(0)), "forgotten")?,
+        }),
+    };
+    let message = Message { term, leader: datagram.leader.unwrap_or(Id::UNKNOWN), incarnation, body };
+    Ok(Incoming::Peer { from: datagram.src, to: datagram.dst, peer_message: PeerMessage { message, report } })
+}
+
+/// Converts a list with `read`, which returns `None` for an item with too large a number.
+fn read_all<W, T>(list: Vec<W>, read: impl Fn(W) -> Option<T>) -> Result<Vec<T>, DecodeError> {
+    list.into_iter().map(read).collect::<Option<_>>().ok_or(DecodeError::Number)
+}
+
+/// Reads the fields that a message of this type must have.
+struct Required<'a>(&'a str);
+
+impl Required<'_> {
+    fn value<T>(&self, field: Option<T>, key: &'static str) -> Result<T, DecodeError> {
+        field.ok_or_else(|| DecodeError::Missing { message_type: self.0.to_owned(), key })
     }
 
-    fn peer_message(
-        mut self,
-        message_type: &'static str,
-        body: impl FnOnce(&mut Self) -> Result<Body<Command>, DecodeError>,
-    ) -> Result<Incoming, DecodeError> {
-        let term = required(self.term, message_type, "term")?;
-        let term = read_term(term).ok_or(DecodeError::Number)?;
-        let life = required(self.life, message_type, "life")?;
-        let report = match (self.applied, self.settled) {
-            (None, None) => None,
-            (applied, settled) => Some(AnswerReport {
-                applied: self.index(applied, message_type, "applied")?,
-                settled: self.index(settled, message_type, "settled")?,
-                forgotten: self.index(self.forgotten.or(Some(0)), message_type, "forgotten")?,
-            }),
-        };
-        let body = body(&mut self)?;
-        let message =
-            Message { term, leader: self.leader.unwrap_or(Id::UNKNOWN), incarnation: Incarnation(life), body };
-        Ok(Incoming::Peer { from: self.src, to: self.dst, peer_message: PeerMessage { message, report } })
+    fn index(&self, field: Option<u64>, key: &'static str) -> Result<Index, DecodeError> {
+        read_index(self.value(field, key)?).ok_or(DecodeError::Number)
     }
 
-    fn index(&self, field: Option<u64>, message_type: &'static str, key: &'static str) -> Result<Index, DecodeError> {
-        read_index(required(field, message_type, key)?).ok_or(DecodeError::Number)
-    }
-
-    fn log_id(
-        &self,
-        field: Option<WireLogId>,
-        message_type: &'static str,
-        key: &'static str,
-    ) -> Result<LogId, DecodeError> {
-        read_log_id(required(field, message_type, key)?).ok_or(DecodeError::Number)
-    }
-
-    fn receipts(&mut self) -> Result<Vec<Receipt>, DecodeError> {
-        let receipts = self.receipts.take().unwrap_or_default();
-        receipts.into_iter().map(read_receipt).collect::<Option<_>>().ok_or(DecodeError::Number)
-    }
-
-    fn vote_request(&self, message_type: &'static str) -> Result<VoteRequest, DecodeError> {
-        Ok(VoteRequest {
-            last: self.log_id(self.last, message_type, "last")?,
-            leader_suspected: self.suspicion.unwrap_or(false),
-        })
-    }
-
-    fn vote_response(&self, message_type: &'static str) -> Result<VoteResponse, DecodeError> {
-        Ok(VoteResponse {
-            granted: required(self.granted, message_type, "granted")?,
-            last: self.log_id(self.last, message_type, "last")?,
-        })
+    fn log_id(&self, field: Option<WireLogId>, key: &'static str) -> Result<LogId, DecodeError> {
+        read_log_id(self.value(field, key)?).ok_or(DecodeError::Number)
     }
 }
