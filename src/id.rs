@@ -26,14 +26,9 @@ impl Id {
     pub fn from_digits(digits: &[u8]) -> Option<Id> {
         let digits: &[u8; 4] = digits.try_into().ok()?;
         let number = digits.iter().try_fold(0, |number, digit| {
-            let value = match digit {
-                b'0'..=b'9' => digit - b'0',
-                b'A'..=b'F' => digit - b'A' + 10,
-                b'a'..=b'f' => digit - b'a' + 10,
-                _ => return None,
-            };
+            let value = char::from(*digit).to_digit(16)?;
             // This cannot overflow, because each of the four digits is below 16.
-            Some(number << 4 | u16::from(value))
+            Some(number << 4 | value as u16)
         });
         number.map(Id)
     }

@@ -53,7 +53,7 @@ pub fn serve<M: StorageBackend>(
     encode_hello(&mut datagram, arguments.id);
     mailbox.send(&datagram, WhenFull::Queue, poll.registry());
     let mut lacks_simulator = mailbox.was_refused();
-    info!("replica {} with peers {}", arguments.id, Peers(&arguments.peers));
+    info!("replica {} with peers {}", arguments.id, peers.iter().map(Id::to_string).collect::<Vec<_>>().join(", "));
     loop {
         for _ in 0..MAX_RECEIVED_AT_ONCE {
             let Some(bytes) = mailbox.receive() else {
@@ -146,13 +146,4 @@ fn decode_input(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
         return None;
     }
     Some(input)
-}
-
-/// Formats IDs as on the command line, with four hexadecimal digits each.
-struct Peers<'a>(&'a [Id]);
-
-impl std::fmt::Display for Peers<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0.iter().map(Id::to_string).collect::<Vec<_>>().join(", "))
-    }
 }

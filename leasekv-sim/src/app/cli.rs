@@ -18,7 +18,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use clap::error::ErrorKind;
 
 use super::arguments::Options;
 use super::output_files::{self, OutputFile, Written};
@@ -55,17 +54,8 @@ pub fn main() -> ExitCode {
             Err(_) => ExitCode::from(UNUSABLE),
         };
     }
-    let options = match Options::try_parse() {
-        Ok(options) => options,
-        Err(error) => {
-            // Ignore an error: it means that the output is not read any more.
-            let _ = error.print();
-            return match error.kind() {
-                ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
-                _ => ExitCode::from(UNUSABLE),
-            };
-        }
-    };
+    // For bad usage, clap exits with the status `UNUSABLE`.
+    let options = Options::parse();
     match run(&options) {
         Ok(status) => ExitCode::from(status),
         Err(error) => {

@@ -2,7 +2,7 @@
 //!
 //! Reading accepts any bytes without a panic. An error names the line that is invalid.
 
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, BufRead, Write};
 
 use serde::Serialize;
@@ -17,19 +17,9 @@ use leasekv::text::Lines;
 const MAX_LINES: usize = 10_000_000;
 
 pub(crate) fn digest(trace: &Trace) -> u64 {
-    struct Digest(DefaultHasher);
-    impl Write for Digest {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.write(bytes);
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    let mut digest = Digest(DefaultHasher::new());
-    write(trace, &mut digest).expect("a trace can be serialized");
-    digest.0.finish()
+    let mut text = Vec::new();
+    write(trace, &mut text).expect("a trace can be serialized");
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
 }
 
 /// Writes a trace, with its lines in the order of time.

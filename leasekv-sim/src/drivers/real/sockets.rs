@@ -71,10 +71,7 @@ impl Sockets {
     ///
     /// If the operating system reports an error. A signal is no error; it only ends the wait.
     pub(super) fn wait(&mut self, other: BorrowedFd<'_>, timeout: Duration) -> io::Result<bool> {
-        let timeout = Timespec {
-            tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
-            tv_nsec: timeout.subsec_nanos().into(),
-        };
+        let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
         let open = self.links.iter().filter_map(|line| line.socket.as_ref());
         let fds = open.map(AsFd::as_fd).chain([other]);
         let mut fds: Vec<PollFd<'_>> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
