@@ -13,7 +13,6 @@
 //! | [`watchdog`] | a second process that ends the replicas if the simulator was killed |
 //! | `printed` | the replicas' output |
 //! | [`signals`] | turns signals into something that a poll can wait for |
-//! | [`delayed`] | datagrams that the simulated network delays |
 //! | `load_monitor` | detects delays that the machine causes |
 //! | `state_lines` | the states that replicas report |
 //!
@@ -25,7 +24,6 @@
 //! This module must never leave a process behind.
 
 pub(crate) mod children;
-pub(crate) mod delayed;
 pub(crate) mod directories;
 pub(crate) mod guard;
 mod load_monitor;

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::children::{Arguments, Children, DirectoryMode, ExitEvent};
-use super::delayed::Delayed;
 use super::load_monitor::LoadMonitor;
 use super::printed::Outputs;
 use super::reading::Reader;
@@ -21,6 +20,7 @@ use super::sockets::Sockets;
 use super::state_lines::StateLines;
 use super::watchdog::Watchdog;
 use crate::config::Config;
+use crate::drivers::virtual_time::queue::Queue;
 use crate::fault::{FaultKind, KillMode};
 use crate::protocol::datagram::{self, DecodeError};
 use crate::protocol::message::{Body, Envelope};
@@ -59,6 +59,8 @@ const LONGEST_START: Duration = Duration::from_secs(2);
 const LATE: Duration = Duration::from_millis(5);
 /// The time between two updates of the progress bar.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+/// The largest number of datagrams that are held back at the same time. Further ones are lost, as in a real network.
+const MAX_DELAYED: usize = 100_000;
 
 /// The resources that runs share, in real and in virtual time.
 #[derive(Debug)]
@@ -168,7 +170,7 @@ pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(R
         start_guard: Some(start),
         sockets,
         last_traffic: None,
-        delayed: Delayed::new(),
+        delayed: Queue::new(),
         children,
         outputs,
         exit_events: Vec::new(),
@@ -228,7 +230,7 @@ struct Driver<'s> {
     /// The time at which the last datagram was sent to a replica.
     last_traffic: Option<Duration>,
     /// Datagrams that the simulated network is delaying, as (receiver, bytes, message number).
-    delayed: Delayed<(usize, Rc<[u8]>, MessageNumber)>,
+    delayed: Queue<(usize, Rc<[u8]>, MessageNumber)>,
     children: Children<'s>,
     outputs: Outputs,
     /// Exit events that have not been reported to the simulation yet, each with the replica's index.
@@ -326,11 +328,8 @@ impl Driver<'_> {
         if self.terminal.has_progress_bar() {
             timeout = timeout.min(PROGRESS_EVERY);
         }
-        if let Some(due) = self.delayed.next_due() {
-            let left = due.saturating_sub(self.started.elapsed());
-            timeout = timeout.min(left.saturating_sub(WAKE_UP_MARGIN));
-        }
-        timeout
+        let left = self.delayed.next_at().saturating_sub(self.started.elapsed());
+        timeout.min(left.saturating_sub(WAKE_UP_MARGIN))
     }
 
     /// Takes one datagram from each replica that has sent any, and routes it.
@@ -391,7 +390,7 @@ impl Driver<'_> {
     }
 
     fn send_delayed(&mut self) {
-        while let Some((to, payload, number)) = self.delayed.take_due(self.started.elapsed()) {
+        while let Some((to, payload, number)) = self.delayed.pop_if(|due, _| due <= self.started.elapsed()) {
             self.send(to, &payload, number);
         }
     }
@@ -400,8 +399,9 @@ impl Driver<'_> {
         while let Some((action, number)) = self.simulation.next_action() {
             match action {
                 Action::Deliver { to, payload, delay } if delay > Duration::ZERO => {
-                    let due = self.started.elapsed() + delay;
-                    self.delayed.hold(due, (to, payload, number));
+                    if self.delayed.len() < MAX_DELAYED {
+                        self.delayed.push(self.started.elapsed() + delay, (to, payload, number));
+                    }
                 }
                 Action::Deliver { to, payload, .. } => self.send(to, &payload, number),
                 Action::Request { to, request } => {

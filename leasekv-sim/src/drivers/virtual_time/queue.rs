@@ -23,6 +23,10 @@ impl<T> Queue<T> {
         Queue { due: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), pushed: 0 }
     }
 
+    pub(in crate::drivers) fn len(&self) -> usize {
+        self.due.len()
+    }
+
     /// Adds an item that arrives at `at`.
     pub(in crate::drivers) fn push(&mut self, at: Duration, what: T) {
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -75,6 +79,7 @@ mod tests {
         // These pushes reuse the storage of the popped items. That must not affect the order.
         queue.push(at(2), "after c");
         queue.push(at(3), "after d");
+        assert_eq!(queue.len(), 4);
         let rest: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
         assert_eq!(rest, ["c", "after c", "d", "after d"]);
         assert_eq!(queue.next_at(), Duration::MAX);
