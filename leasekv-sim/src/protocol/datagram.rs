@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use serde::Serialize;
-use serde::de::{self, Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
 
 use super::message::{Answer, AnswerKind, Body, ClientRequest, Envelope};
 use super::python;
@@ -25,15 +26,6 @@ pub(crate) enum DecodeError {
     /// The datagram is valid UTF-8, but not a valid message. For example, it is not JSON or lacks a required field.
     Malformed(String),
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (DecodeError::Unreadable(text) | DecodeError::Malformed(text)) = self;
-        f.write_str(text)
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// Decodes and validates a datagram from a replica. A message to another replica keeps its raw bytes, for forwarding.
 ///
@@ -193,7 +185,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Raw<'de>, A::Error> {
                 let mut raw = Raw::default();
-                while let Some(Key(key)) = map.next_key()? {
+                while let Some(Text(key)) = map.next_key()? {
                     let field = match &*key {
                         "src" => &mut raw.src,
                         "dst" => &mut raw.dst,
@@ -221,10 +213,10 @@ fn is_well_formed_id(id: &str) -> bool {
     id.len() == 4 && id.bytes().all(is_digit)
 }
 
-/// A key of a JSON object. It is borrowed unless it contains escapes.
+/// A JSON string. It is borrowed unless it contains escapes.
 #[derive(serde::Deserialize)]
 #[serde(transparent)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// A JSON field that should be a string. Parsing accepts any type, because a wrong type is an error only in some kinds
 /// of message.
@@ -272,51 +264,12 @@ impl<'a> LenientField<'a> {
 
 impl<'de: 'a, 'a> Deserialize<'de> for LenientField<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct LooseVisitor;
-        impl<'de> Visitor<'de> for LooseVisitor {
-            type Value = LenientField<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("anything")
-            }
-
-            fn visit_borrowed_str<E>(self, text: &'de str) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Text(Cow::Borrowed(text)))
-            }
-
-            fn visit_str<E>(self, text: &str) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Text(Cow::Owned(text.to_owned())))
-            }
-
-            fn visit_bool<E>(self, _: bool) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Other)
-            }
-
-            fn visit_i64<E>(self, _: i64) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Other)
-            }
-
-            fn visit_u64<E>(self, _: u64) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Other)
-            }
-
-            fn visit_f64<E>(self, _: f64) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Other)
-            }
-
-            fn visit_unit<E>(self) -> Result<LenientField<'de>, E> {
-                Ok(LenientField::Other)
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<LenientField<'de>, A::Error> {
-                IgnoredAny.visit_seq(seq).map(|_| LenientField::Other)
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<LenientField<'de>, A::Error> {
-                de::Visitor::visit_map(IgnoredAny, map).map(|_| LenientField::Other)
-            }
+        let json = <&RawValue>::deserialize(deserializer)?.get();
+        if !json.starts_with('"') {
+            return Ok(LenientField::Other);
         }
-        deserializer.deserialize_any(LooseVisitor)
+        let Text(text) = serde_json::from_str(json).map_err(de::Error::custom)?;
+        Ok(LenientField::Text(text))
     }
 }
 
