@@ -7,7 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::exchange::Exchange;
 use super::journal::MessageNumber;
@@ -195,7 +196,8 @@ pub(crate) struct Variable {
     pub scope: Scope,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Scope {
     Attribute,
     Global,
@@ -215,7 +217,8 @@ pub(crate) struct Change {
     pub edit: Edit,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Edit {
     Set(Value),
     /// In a [`Value::List`], `removed` items from `at` on are replaced by `inserted`.
@@ -226,11 +229,17 @@ pub(crate) enum Edit {
     },
     /// In a [`Value::Dict`], entries are added or replaced, and keys are removed.
     Update {
+        #[serde(deserialize_with = "alternating")]
         set: Vec<(Value, Value)>,
         removed: Vec<Value>,
     },
     /// The variable no longer exists, for example because its object was replaced, or the replica restarted.
     Gone,
+}
+
+/// Reads entries from a list that has keys and values in turn.
+fn alternating<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(Value, Value)>, D::Error> {
+    Ok(pairs(Vec::deserialize(from)?).collect())
 }
 
 /// A copy of a Python value. `Display` writes it as Python would, on one line.
@@ -246,6 +255,49 @@ pub(crate) enum Value {
     Dict(Vec<(Value, Value)>),
     /// An object of the program's own class inside a list or dict, such as an entry of a log.
     Object(Arc<str>, Vec<(Arc<str>, Value)>),
+}
+
+fn pairs(parts: Vec<Value>) -> impl Iterator<Item = (Value, Value)> {
+    let mut parts = parts.into_iter();
+    std::iter::from_fn(move || parts.next().zip(parts.next()))
+}
+
+/// A value is a string, `[text]` for a plain one, or `[shape, name, parts]`.
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(ValueVisitor)
+    }
+}
+
+struct ValueVisitor;
+
+impl<'de> Visitor<'de> for ValueVisitor {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
+        Ok(Value::Text(text.into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let first: String = items.next_element()?.unwrap_or_default();
+        let Some(name) = items.next_element::<String>()? else {
+            return Ok(Value::Plain(first.into()));
+        };
+        let parts = items.next_element()?.unwrap_or_default();
+        let field = |(name, value)| match name {
+            Value::Text(name) | Value::Plain(name) => (name, value),
+            _ => (Arc::from("..."), value),
+        };
+        Ok(match first.as_str() {
+            "dict" => Value::Dict(pairs(parts).collect()),
+            "object" => Value::Object(name.into(), pairs(parts).map(field).collect()),
+            _ => Value::List(name.into(), parts),
+        })
+    }
 }
 
 impl SourceLocation {

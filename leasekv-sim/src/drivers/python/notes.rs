@@ -3,13 +3,9 @@
 //! Times are nanoseconds. Files, stacks and variables are numbered in the order in which the process describes them.
 //! Stack 0 is empty.
 
-use std::fmt;
-use std::sync::Arc;
+use serde::Deserialize;
 
-use serde::de::{self, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-
-use crate::record::sight::{self, Expression, Value};
+use crate::record::sight::{Edit, Expression, Scope};
 use crate::record::syntax::Statement;
 
 /// A file's number, a line, and a function.
@@ -54,97 +50,8 @@ pub(super) enum Note {
     Lost,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Hash)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Scope {
-    Attribute,
-    Global,
-    Local,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Edit {
-    Set(Data),
-    Splice(usize, usize, Vec<Data>),
-    /// Keys and values in turn, and the removed keys.
-    Update(Vec<Data>, Vec<Data>),
-    Gone,
-}
-
-/// A value: a string, `[text]` for a plain one, or `[shape, name, parts]`.
-#[derive(Debug)]
-pub(super) struct Data(Value);
-
 /// Reads the notes. Those that cannot be read are [`Note::Lost`].
 pub(super) fn parse(text: &[u8]) -> impl Iterator<Item = Note> {
     let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     lines.map(|line| serde_json::from_slice(line).unwrap_or(Note::Lost))
-}
-
-impl From<Scope> for sight::Scope {
-    fn from(scope: Scope) -> sight::Scope {
-        match scope {
-            Scope::Attribute => sight::Scope::Attribute,
-            Scope::Global => sight::Scope::Global,
-            Scope::Local => sight::Scope::Local,
-        }
-    }
-}
-
-impl From<Edit> for sight::Edit {
-    fn from(edit: Edit) -> sight::Edit {
-        match edit {
-            Edit::Set(Data(value)) => sight::Edit::Set(value),
-            Edit::Splice(at, removed, inserted) => sight::Edit::Splice { at, removed, inserted: values(inserted) },
-            Edit::Update(set, removed) => sight::Edit::Update { set: pairs(set).collect(), removed: values(removed) },
-            Edit::Gone => sight::Edit::Gone,
-        }
-    }
-}
-
-fn values(parts: Vec<Data>) -> Vec<Value> {
-    parts.into_iter().map(|Data(value)| value).collect()
-}
-
-fn pairs(parts: Vec<Data>) -> impl Iterator<Item = (Value, Value)> {
-    let mut parts = parts.into_iter();
-    std::iter::from_fn(move || Some((parts.next()?.0, parts.next()?.0)))
-}
-
-impl<'de> Deserialize<'de> for Data {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Data, D::Error> {
-        deserializer.deserialize_any(DataVisitor).map(Data)
-    }
-}
-
-struct DataVisitor;
-
-impl<'de> Visitor<'de> for DataVisitor {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value")
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
-        Ok(Value::Text(text.into()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let first: String = items.next_element()?.unwrap_or_default();
-        let Some(name) = items.next_element::<String>()? else {
-            return Ok(Value::Plain(first.into()));
-        };
-        let parts = items.next_element()?.unwrap_or_default();
-        let field = |(name, value)| match name {
-            Value::Text(name) | Value::Plain(name) => (name, value),
-            _ => (Arc::from("..."), value),
-        };
-        Ok(match first.as_str() {
-            "dict" => Value::Dict(pairs(parts).collect()),
-            "object" => Value::Object(name.into(), pairs(parts).map(field).collect()),
-            _ => Value::List(name.into(), values(parts)),
-        })
-    }
 }

@@ -240,8 +240,7 @@ impl Recorder {
                 self.used += at(time).saturating_sub(before);
             }
             Note::Variable(name, scope) => {
-                let (variables, variable) =
-                    (&mut self.sight.replicas[index].variables, Variable { name, scope: scope.into() });
+                let (variables, variable) = (&mut self.sight.replicas[index].variables, Variable { name, scope });
                 let known = variables.iter().position(|it| *it == variable);
                 self.processes[index].variables.push(known.unwrap_or(variables.len()));
                 variables.extend(known.is_none().then_some(variable));
@@ -254,7 +253,7 @@ impl Recorder {
                     // The last change of a restless variable is noted late.
                     let later = replica.changes.iter().rev().take_while(|it| it.order == order && it.time > time);
                     let position = replica.changes.len() - later.count();
-                    replica.changes.insert(position, Change { order, time, variable, stack, edit: edit.into() });
+                    replica.changes.insert(position, Change { order, time, variable, stack, edit });
                     replica
                         .probes
                         .iter_mut()
