@@ -7,9 +7,11 @@ use std::io::{self, BufRead, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use super::record::{FORMAT, Record, Start, Trace, VERSION};
+use super::record::{FORMAT, Start, Trace, VERSION};
 use super::validate::{self, LogLengths};
+use crate::record::journal::Message;
 use crate::record::time::nanoseconds;
 use leasekv::text::Lines;
 
@@ -72,123 +74,92 @@ pub(crate) fn write(trace: &Trace, to: &mut impl Write) -> io::Result<()> {
 ///
 /// A short description of the problem, with its line number in the file.
 pub(crate) fn read(from: impl BufRead) -> Result<Trace, String> {
-    let mut trace: Option<Trace> = None;
-    let mut ended = false;
-    let mut now = 0;
-    let mut logs = LogLengths::new([]);
+    let mut reader = Reader::default();
     let mut lines = Lines::new(from);
     while let Some((number, line)) = lines.read().map_err(|error| error.to_string())? {
-        let wrong = |what: String| format!("line {number}: {what}");
         if number > MAX_LINES {
             return Err(format!("more than {MAX_LINES} lines"));
         }
-        let record = read_line(line).map_err(wrong)?;
-        if ended {
-            return Err(wrong("expected nothing after the event `end`".into()));
-        }
-        if let Some(time) = time(&record) {
-            if time < now {
-                return Err(wrong(format!("`time_ns` {time}, expected at least {now} as in the line above")));
-            }
-            now = time;
-        }
-        match (&mut trace, record) {
-            (None, Record::Start(start)) => {
-                check_start(&start).map_err(wrong)?;
-                logs = LogLengths::new(start.replicas.iter().copied());
-                trace = Some(Trace::new(*start));
-            }
-            (None, _) => return Err(wrong("expected the event `start` first".into())),
-            (Some(_), Record::Start(_)) => {
-                return Err(wrong("a second `start`, expected one run".into()));
-            }
-            (Some(trace), Record::Message(message)) => {
-                let expected = trace.messages.last().map_or(0, |last| last.number + 1);
-                if message.number != expected {
-                    let number = message.number;
-                    let what = format!("message number {number}, expected {expected}");
-                    return Err(wrong(what));
-                }
-                validate::check_message(&message).map_err(wrong)?;
-                trace.messages.push(*message);
-            }
-            (Some(trace), Record::State(state)) => {
-                logs.apply(&state).map_err(wrong)?;
-                trace.states.push(*state);
-            }
-            (Some(trace), Record::Output(output)) => {
-                validate::check_output(&output, &trace.start).map_err(wrong)?;
-                trace.output.push(output);
-            }
-            (Some(trace), Record::Leader(leader)) => trace.leaders.push(leader),
-            (Some(trace), Record::Fault(fault)) => {
-                validate::check_fault(&fault, &trace.start).map_err(wrong)?;
-                trace.faults.push(fault);
-            }
-            (Some(trace), Record::Note(note)) => trace.notes.push(note),
-            (Some(trace), Record::Violation(violation)) => trace.violations.push(*violation),
-            (Some(trace), Record::End(end)) => {
-                trace.end = *end;
-                ended = true;
-            }
-        }
+        reader.add(line).map_err(|what| format!("line {number}: {what}"))?;
     }
-    match trace {
+    match reader.last_event.as_deref() {
         None => Err("an empty file, expected a trace".to_owned()),
-        Some(_) if !ended => Err("the trace is incomplete: expected a last line with \"event\":\"end\"".to_owned()),
-        Some(trace) => Ok(trace),
+        Some("end") => Ok(reader.trace),
+        Some(_) => Err("the trace is incomplete: expected a last line with \"event\":\"end\"".to_owned()),
     }
 }
 
-/// Returns a record's time in nanoseconds; `None` for the `Start` record.
-fn time(record: &Record) -> Option<u64> {
-    Some(match record {
-        Record::Start(_) => return None,
-        Record::Message(message) => message.time_ns,
-        Record::State(state) => state.time_ns,
-        Record::Output(output) => output.time_ns,
-        Record::Leader(leader) => nanoseconds(leader.time),
-        Record::Fault(fault) => nanoseconds(fault.time),
-        Record::Note(note) => nanoseconds(note.time),
-        Record::Violation(violation) => violation.time_ns,
-        Record::End(end) => end.time_ns,
-    })
+/// The fields of a line that are parsed first. `event` selects the record's type. Serde's tagged enums cannot be used
+/// instead, because they do not support raw JSON values.
+#[derive(serde::Deserialize)]
+struct Tag {
+    event: String,
+    /// `start` has no time. For the other events, the record's type requires a number.
+    #[serde(default)]
+    time_ns: Value,
 }
 
-fn read_line(line: &[u8]) -> Result<Record, String> {
-    /// A line's `event` field, which is parsed first to select the record type. Serde's tagged enums cannot be used
-    /// instead, because they do not support raw JSON values.
-    #[derive(serde::Deserialize)]
-    struct Tag {
-        event: String,
-    }
-    fn body<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
-        serde_json::from_slice(line).map_err(|error| match error.line() {
-            // An error without a line number comes from our own validation of a `fault` record, and is clear as it is.
-            0 => error.to_string(),
-            _ => format!("`{event}`: {}", describe_json_error(&error)),
-        })
-    }
-    let tag: Tag =
-        serde_json::from_slice(line).map_err(|error| format!("not a trace line: {}", describe_json_error(&error)))?;
-    let event = tag.event.as_str();
-    Ok(match event {
-        "start" => Record::Start(body(line, event)?),
-        "message" => Record::Message(body(line, event)?),
-        "state" => Record::State(body(line, event)?),
-        "output" => Record::Output(body(line, event)?),
-        "leader" => Record::Leader(body(line, event)?),
-        "fault" => Record::Fault(body(line, event)?),
-        "note" => Record::Note(body(line, event)?),
-        "violation" => Record::Violation(body(line, event)?),
-        "end" => Record::End(body(line, event)?),
-        _ => {
-            let short: String = event.chars().take(40).collect();
-            return Err(format!(
-                "unknown event {short:?}, expected start, message, state, output, leader, fault, \
-                 note, violation or end"
-            ));
+#[derive(Default)]
+struct Reader {
+    trace: Trace,
+    logs: LogLengths,
+    last_event: Option<String>,
+    now_ns: u64,
+}
+
+impl Reader {
+    fn add(&mut self, line: &[u8]) -> Result<(), String> {
+        let Tag { event, time_ns } = serde_json::from_slice(line)
+            .map_err(|error| format!("not a trace line: {}", describe_json_error(&error)))?;
+        match (self.last_event.replace(event.clone()).as_deref(), event == "start") {
+            (Some("end"), _) => return Err("expected nothing after the event `end`".to_owned()),
+            (None, false) => return Err("expected the event `start` first".to_owned()),
+            (Some(_), true) => return Err("a second `start`, expected one run".to_owned()),
+            _ => {}
         }
+        let (now, time) = (self.now_ns, time_ns.as_u64().unwrap_or(self.now_ns));
+        if time < now {
+            return Err(format!("`time_ns` {time}, expected at least {now} as in the line above"));
+        }
+        self.now_ns = time;
+        let trace = &mut self.trace;
+        match event.as_str() {
+            "start" => {
+                trace.start = record(line, &event)?;
+                check_start(&trace.start)?;
+                self.logs = LogLengths::new(trace.start.replicas.iter().copied());
+            }
+            "message" => {
+                let message: Message = record(line, &event)?;
+                if message.number != trace.messages.len() {
+                    return Err(format!("message number {}, expected {}", message.number, trace.messages.len()));
+                }
+                validate::check_message(trace.messages.push_mut(message))?;
+            }
+            "state" => self.logs.apply(trace.states.push_mut(record(line, &event)?))?,
+            "output" => validate::check_output(trace.output.push_mut(record(line, &event)?), &trace.start)?,
+            "leader" => trace.leaders.push(record(line, &event)?),
+            "fault" => validate::check_fault(trace.faults.push_mut(record(line, &event)?), &trace.start)?,
+            "note" => trace.notes.push(record(line, &event)?),
+            "violation" => trace.violations.push(record(line, &event)?),
+            "end" => trace.end = record(line, &event)?,
+            _ => {
+                let short: String = event.chars().take(40).collect();
+                return Err(format!(
+                    "unknown event {short:?}, expected start, message, state, output, leader, fault, \
+                     note, violation or end"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn record<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
+    serde_json::from_slice(line).map_err(|error| match error.line() {
+        // An error without a line number comes from our own validation of a `fault` record, and is clear as it is.
+        0 => error.to_string(),
+        _ => format!("`{event}`: {}", describe_json_error(&error)),
     })
 }
 

@@ -15,7 +15,7 @@ pub(crate) const FORMAT: &str = "leasekv-trace";
 /// The value of `version` in the first line of a trace. Only this version of the format is written and read.
 pub(crate) const VERSION: u32 = 1;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Trace {
     /// The run's settings.
     pub start: Start,
@@ -34,44 +34,6 @@ pub(crate) struct Trace {
     /// The correctness errors, such as broken invariants. Any one of them fails the run.
     pub violations: Vec<Violation>,
     pub end: End,
-}
-
-impl Trace {
-    /// Creates a trace that contains only the first record.
-    pub(crate) fn new(start: Start) -> Trace {
-        Trace {
-            start,
-            messages: Vec::new(),
-            states: Vec::new(),
-            output: Vec::new(),
-            leaders: Vec::new(),
-            faults: Vec::new(),
-            notes: Vec::new(),
-            violations: Vec::new(),
-            end: End::default(),
-        }
-    }
-}
-
-/// A line of a trace. The first is a [`Start`], the last an [`End`].
-#[derive(Clone, Debug)]
-pub(crate) enum Record {
-    /// The run's settings.
-    Start(Box<Start>),
-    /// A network message, either between two replicas or between a client and a replica.
-    Message(Box<Message>),
-    /// A change of a replica's state.
-    State(Box<State>),
-    /// A line that a replica has printed.
-    Output(Output),
-    /// A change of leader, as observed by the simulator.
-    Leader(Leader),
-    Fault(Fault),
-    /// A message from the simulator to the user.
-    Note(Note),
-    /// A correctness error, such as a broken invariant.
-    Violation(Box<Violation>),
-    End(Box<End>),
 }
 
 /// The settings of a run.

@@ -126,8 +126,10 @@ mod tests {
     /// `n` is made at `n` ns, and the run fails at 600 ns.
     fn reread(request_of_attempt: fn(u32) -> u32) -> Trace {
         let (replicas, clients) = (vec![Id(0)], vec![Id(1)]);
-        let mut trace =
-            Trace::new(Start { format: FORMAT.to_owned(), version: VERSION, replicas, clients, ..Start::default() });
+        let mut trace = Trace {
+            start: Start { format: FORMAT.to_owned(), version: VERSION, replicas, clients, ..Start::default() },
+            ..Trace::default()
+        };
         let blank = Message::new(Duration::ZERO, (Id(0), Id(1)), "", Fate::UnderWay, to_raw_json(&[b'x'; 20_000]));
         for attempt in 0..1_000 {
             let effect = if attempt < 999 { Effect::Retry } else { Effect::Wrong };
@@ -162,7 +164,7 @@ mod tests {
 
     #[test]
     fn whole_payloads_are_shortened_before_any_message_is_left_out() {
-        let mut trace = Trace::new(Start::default());
+        let mut trace = Trace::default();
         let append = to_raw_json(format!(r#"{{"entries": "{}"}}"#, "x".repeat(30_000)).as_bytes());
         trace.messages = vec![Message::new(Duration::ZERO, (Id(0), Id(1)), "", Fate::Lost, append); 1_000];
         assert_eq!(shortened(trace).messages[999].data.get(), r#"{"entries":"(left out of the trace)"}"#);
@@ -170,7 +172,7 @@ mod tests {
 
     #[test]
     fn long_lines_are_cut_before_any_is_left_out() {
-        let mut trace = Trace::new(Start::default());
+        let mut trace = Trace::default();
         let line = Output { time_ns: 0, replica: Id(0), stream: "stdout".into(), text: "€".repeat(3_000) };
         trace.output = vec![line; 1_000];
         let output = shortened(trace).output;
@@ -180,7 +182,7 @@ mod tests {
 
     #[test]
     fn each_replica_keeps_its_output_at_the_start_the_failure_and_the_end() {
-        let mut trace = Trace::new(Start::default());
+        let mut trace = Trace::default();
         let evidence = serde_json::json!([{"time_ns": 5_000}, {"time_ns": 14_000}]);
         trace.end.results = serde_json::json!({"causes": [{"kind": "incorrect", "evidence": evidence}]});
         let line = |id, time_ns| Output { time_ns, replica: Id(id), stream: "stdout".into(), text: "x".repeat(500) };

@@ -14,7 +14,7 @@ use leasekv::id::Id;
 const MAX_INDEX: u64 = 1 << 32;
 
 /// The length of each replica's log, according to that replica's state reports.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LogLengths(HashMap<Id, u64>);
 
 impl LogLengths {
