@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use comfy_table::presets::UTF8_FULL_CONDENSED;
-use comfy_table::{CellAlignment, ContentArrangement, Table};
+use comfy_table::CellAlignment;
 
+use super::summary::new_table;
 use crate::verdict::comparison::{Comparison, SIGNIFICANCE_LEVEL};
 
 /// A list of config names is cut off after this many, and ends with "and N more".
@@ -16,11 +16,7 @@ pub(crate) fn text(comparison: &Comparison, baseline: &str) -> String {
     let mut text = String::new();
     let worse = comparison.changes.iter().filter(|it| it.is_worse()).count();
     if !comparison.changes.is_empty() {
-        let mut table = Table::new();
-        table
-            .load_style(UTF8_FULL_CONDENSED)
-            .set_content_arrangement(ContentArrangement::Disabled)
-            .set_header(["config", "metric", "runs", "before", "now", "change", "p", ""]);
+        let mut table = new_table(&["config", "metric", "runs", "before", "now", "change", "p", ""]);
         for change in &comparison.changes {
             let [was, is] = change.means;
             let by = match was == 0.0 {

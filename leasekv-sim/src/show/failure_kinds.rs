@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use comfy_table::presets::UTF8_FULL_CONDENSED;
-use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Table, Width};
+use comfy_table::{CellAlignment, ColumnConstraint, Width};
 
+use super::summary::new_table;
 use crate::record::observed::{Origin, WrongValue};
 use crate::verdict::causes::{CauseKind, Diagnosis};
 use crate::verdict::samples::Sweep;
@@ -118,14 +118,7 @@ pub(crate) fn table_within(
     }
     let mut kinds = kinds.to_vec();
     kinds.sort_by_key(|kind| std::cmp::Reverse(kind.runs));
-    let mut table = Table::new();
-    table.load_style(UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Disabled).set_header([
-        "config",
-        "failed",
-        "of",
-        "worst seed",
-        "what",
-    ]);
+    let mut table = new_table(&["config", "failed", "of", "worst seed", "what"]);
     for kind in &kinds {
         let of = sweeps.iter().find(|sweep| sweep.config == kind.config);
         let of = of.map_or(0, |sweep| sweep.samples.len());

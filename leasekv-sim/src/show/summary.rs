@@ -14,6 +14,8 @@ use crate::verdict::samples::Sweep;
 
 /// The largest number of violations that are listed for a config.
 const MAX_LISTED: usize = 20;
+/// The same for failed runs without a violation.
+const MAX_FAILED: usize = 3;
 
 /// Returns the distribution of every metric over the seeds, with one row for each config. The text is empty if there
 /// were no runs.
@@ -39,8 +41,7 @@ pub(crate) fn tables(sweeps: &[Sweep]) -> String {
             row.extend(sweep.tiers(index).iter().map(usize::to_string));
             table.add_row(row);
         }
-        align(&mut table);
-        writeln!(text, "\n{}{unit}\n{table}", metric.name()).expect("writing to a string cannot fail");
+        text += &titled(&format!("{}{unit}", metric.name()), table);
     }
     let mut table = new_table(&["config", "p50: median", "max", "p99: median", "max", "longest: median", "max"]);
     for sweep in sweeps {
@@ -52,8 +53,7 @@ pub(crate) fn tables(sweeps: &[Sweep]) -> String {
         }
         table.add_row(row);
     }
-    align(&mut table);
-    writeln!(text, "\nrequest latency (ms{shared})\n{table}").expect("writing to a string cannot fail");
+    text += &titled(&format!("request latency (ms{shared})"), table);
     doomed(sweeps, &mut text);
     lost_tiers(sweeps, &mut text);
     let mut table = new_table(&["config", "kills", "min", "median", "p99", "max"]);
@@ -66,11 +66,7 @@ pub(crate) fn tables(sweeps: &[Sweep]) -> String {
         row.extend(spread(&times, 1.0));
         table.add_row(row);
     }
-    if table.row_count() > 0 {
-        align(&mut table);
-        writeln!(text, "\noutage after the kill of a leader (ms{shared})\n{table}")
-            .expect("writing to a string cannot fail");
-    }
+    text += &titled(&format!("outage after the kill of a leader (ms{shared})"), table);
     incomplete(sweeps, &mut text);
     skipped_faults(sweeps, &mut text);
     not_passed(sweeps, &mut text);
@@ -90,8 +86,7 @@ fn not_passed(sweeps: &[Sweep], text: &mut String) {
             table.add_row([sweep.config.clone()].into_iter().chain(counts));
         }
     }
-    align(&mut table);
-    writeln!(text, "\nruns that did not pass ({EXCUSED})\n{table}").expect("writing to a string cannot fail");
+    *text += &titled(&format!("runs that did not pass ({EXCUSED})"), table);
 }
 
 /// Writes a table of the configs with runs that ended early, if there are any.
@@ -100,11 +95,8 @@ fn incomplete(sweeps: &[Sweep], text: &mut String) {
     for sweep in sweeps.iter().filter(|sweep| sweep.incomplete() > 0) {
         table.add_row([sweep.config.clone(), sweep.incomplete().to_string(), sweep.samples.len().to_string()]);
     }
-    if table.row_count() > 0 {
-        align(&mut table);
-        let meaning = "they ended early, so their figures above cover only a part of the test";
-        writeln!(text, "\nincomplete runs ({meaning})\n{table}").expect("writing to a string cannot fail");
-    }
+    let meaning = "they ended early, so their figures above cover only a part of the test";
+    *text += &titled(&format!("incomplete runs ({meaning})"), table);
 }
 
 /// Writes a table of the configs with runs that have earned their credit without one of the faults, if there are any.
@@ -116,11 +108,7 @@ fn skipped_faults(sweeps: &[Sweep], text: &mut String) {
             table.add_row([sweep.config.clone(), runs.to_string(), all.to_string(), seed.to_string()]);
         }
     }
-    if table.row_count() > 0 {
-        align(&mut table);
-        writeln!(text, "\nruns that passed with a skipped fault (it found no replica to act on)\n{table}")
-            .expect("writing to a string cannot fail");
-    }
+    *text += &titled("runs that passed with a skipped fault (it found no replica to act on)", table);
 }
 
 /// Writes a table of each config's average loss of tiers. For each metric, a run earns one of four tiers: bonus, full,
@@ -153,9 +141,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     if sweeps.len() > 1 {
         table.add_row(row("sum", total));
     }
-    align(&mut table);
     let meaning = "average number of tiers below the best reachable one";
-    writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("writing to a string cannot fail");
+    *text += &titled(&format!("loss of tiers ({meaning})"), table);
 }
 
 /// Writes a table that splits each config's failed requests into "doomed" ones and others. A request is doomed if it
@@ -183,11 +170,8 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
         row.push(with_others.to_string());
         table.add_row(row);
     }
-    if table.row_count() > 0 {
-        align(&mut table);
-        let meaning = "sent to a replica at the moment of its kill: nobody could have answered";
-        writeln!(text, "\nfailures that are doomed ({meaning})\n{table}").expect("writing to a string cannot fail");
-    }
+    let meaning = "sent to a replica at the moment of its kill: nobody could have answered";
+    *text += &titled(&format!("failures that are doomed ({meaning})"), table);
 }
 
 /// Lists a config's first few violations and failed runs, each with a shell command that reproduces it. The rest are
@@ -195,7 +179,6 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
 pub(crate) fn failures(sweep: &Sweep) -> String {
     let command = &sweep.command;
     let mut text = String::new();
-    let mut listed = 0;
     let violations = sweep.violations().count();
     for (seed, what) in sweep.violations().take(MAX_LISTED) {
         writeln!(text, "VIOLATION {what}\n  {command} --seed {seed} --report report.html")
@@ -206,23 +189,19 @@ pub(crate) fn failures(sweep: &Sweep) -> String {
             .expect("writing to a string cannot fail");
     }
     let failed = sweep.samples.iter().filter(|sample| sample.violation.is_none() && sample.has_failed());
-    for sample in failed.clone() {
-        if listed == 3 {
-            break;
-        }
-        listed += 1;
+    for sample in failed.clone().take(MAX_FAILED) {
         writeln!(text, "failed    {}\n  {command} --seed {} --report report.html", sample.why(), sample.seed)
             .expect("writing to a string cannot fail");
     }
     let failed = failed.count();
-    if failed > listed {
-        writeln!(text, "... and {}", plural((failed - listed) as u64, "more failed run"))
+    if failed > MAX_FAILED {
+        writeln!(text, "... and {}", plural((failed - MAX_FAILED) as u64, "more failed run"))
             .expect("writing to a string cannot fail");
     }
     text
 }
 
-fn new_table(header: &[&str]) -> Table {
+pub(super) fn new_table(header: &[&str]) -> Table {
     let mut table = Table::new();
     table
         .load_style(UTF8_FULL_CONDENSED)
@@ -231,11 +210,13 @@ fn new_table(header: &[&str]) -> Table {
     table
 }
 
-/// Aligns numbers to the right and names to the left.
-fn align(table: &mut Table) {
+/// Returns the table below its title, with names aligned to the left and numbers to the right. A table without rows is
+/// left out.
+fn titled(title: &str, mut table: Table) -> String {
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }
+    if table.is_empty() { String::new() } else { format!("\n{title}\n{table}\n") }
 }
 
 fn sorted(times: impl Iterator<Item = Duration>) -> Vec<f64> {
