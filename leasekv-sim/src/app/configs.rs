@@ -51,7 +51,7 @@ impl Source {
             Source::File(file) => file,
             Source::BuiltIn(it) => return Ok((parse(it)?, Vec::new())),
         };
-        let (config, text) = Config::load_with_text(file).map_err(|error| error.to_string())?;
+        let (config, text) = Config::load_with_text(file)?;
         let warnings = config::warnings(&config, &text).into_iter().map(|it| format!("{self}: {it}")).collect();
         Ok((FoundConfig { config, display_name: input::name(file) }, warnings))
     }
@@ -122,8 +122,8 @@ pub(super) fn locate_in_suite(name: &str, directory: Option<&Path>) -> Source {
 
 fn parse(found: &BuiltIn) -> Result<FoundConfig, String> {
     let (_, name) = found.group_and_name();
-    let config = Config::parse(found.text.as_bytes(), found.path, name.to_owned());
-    Ok(FoundConfig { config: config.map_err(|error| error.to_string())?, display_name: found.path.to_owned() })
+    let config = Config::parse(found.text.as_bytes(), found.path, name.to_owned())?;
+    Ok(FoundConfig { config, display_name: found.path.to_owned() })
 }
 
 /// Returns the built-in config for a TEST argument such as `chaos`, `extra/chaos` or `configs/extra/chaos.json`.

@@ -209,7 +209,7 @@ impl Search<'_, '_> {
         let path = self.path.display().to_string();
         let name = self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let text = scenario.config_file(&self.task.config, self.task.seed);
-        let config = Config::parse(text.as_bytes(), &path, name).map_err(|error| error.to_string())?;
+        let config = Config::parse(text.as_bytes(), &path, name)?;
         Ok(Task {
             config: Arc::new(config),
             display_name: path.clone(),

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::section::{ConfigError, Section};
+use super::section::Section;
 use leasekv::machine::disk::DiskFaults;
 
 /// The key in the config file that this module reads.
@@ -13,7 +13,7 @@ pub(crate) const DEFAULT_DISK_FAULTS: DiskFaults =
     DiskFaults { slow: 0.02, stuck: 0.0, fail: 0.0, full: 0.0, flip: 0.0 };
 
 /// Reads the disk faults from the config file. Returns `None` if the file has no such section.
-pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError> {
+pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, String> {
     let Some(value) = top.map.get(KEY) else {
         return Ok(None);
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::section::{ConfigError, MAX_SECONDS, Section};
+use super::section::{MAX_SECONDS, Section};
 use crate::fault::{KillMode, PlannedFault, Sides, Who};
 use crate::protocol::roster::Roster;
 use leasekv::id::Id;
@@ -39,7 +39,7 @@ impl PlannedEvent {
 }
 
 /// Reads the events of a config, and sorts them by time.
-pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent>, ConfigError> {
+pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent>, String> {
     let Some(value) = top.map.get("events") else {
         return Ok(Vec::new());
     };
@@ -75,7 +75,7 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
 }
 
 /// Parses the fault that an event describes. Rejects JSON fields that do not apply to the event's `type`.
-fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<PlannedFault, ConfigError> {
+fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<PlannedFault, String> {
     let kill = |replica, how| PlannedFault::Kill { replica, how };
     let simple = |kind| event.deny_unknown_keys(&["type", "time"]).map(|()| kind);
     match type_name.as_str() {
@@ -132,12 +132,12 @@ fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<Planne
     }
 }
 
-fn seconds(event: &Section<'_>, key: &str) -> Result<Duration, ConfigError> {
+fn seconds(event: &Section<'_>, key: &str) -> Result<Duration, String> {
     let seconds = event.number(key, None, 0.0, MAX_SECONDS, "seconds")?;
     Ok(Duration::from_secs_f64(seconds))
 }
 
-fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, ConfigError> {
+fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, String> {
     let allowed = format!("a list of lists of replicas, each named at most once ({})", ids(roster));
     let value = event.required("sides", &allowed)?;
     let read = || -> Option<Vec<Vec<usize>>> {
@@ -159,7 +159,7 @@ fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, ConfigE
     read().ok_or_else(|| event.invalid_value("sides", value, &allowed))
 }
 
-fn who(event: &Section<'_>, key: &str, roster: Roster) -> Result<Who, ConfigError> {
+fn who(event: &Section<'_>, key: &str, roster: Roster) -> Result<Who, String> {
     let allowed = format!("\"leader\", \"random\" or {}", ids(roster));
     let value = event.required(key, &allowed)?;
     match value.as_str() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::section::{ConfigError, Section};
+use super::section::Section;
 
 /// The keys in the config file that this module reads.
 pub(super) const KEYS: [&str; 7] = [
@@ -74,7 +74,7 @@ pub enum Latency {
 }
 
 /// Reads the network and clock fault settings from the top-level object of a config file.
-pub(super) fn read(top: &Section<'_>) -> Result<Faults, ConfigError> {
+pub(super) fn read(top: &Section<'_>) -> Result<Faults, String> {
     let default = Faults::default();
     let default_ms = default.reorder_by.as_secs_f64() * 1e3;
     Ok(Faults {
@@ -87,7 +87,7 @@ pub(super) fn read(top: &Section<'_>) -> Result<Faults, ConfigError> {
     })
 }
 
-fn latency(top: &Section<'_>) -> Result<Latency, ConfigError> {
+fn latency(top: &Section<'_>) -> Result<Latency, String> {
     let Some(value) = top.map.get("latency") else {
         return Ok(Latency::None);
     };
@@ -115,7 +115,7 @@ fn latency(top: &Section<'_>) -> Result<Latency, ConfigError> {
     }
 }
 
-fn clock_drift_ppm(top: &Section<'_>) -> Result<u32, ConfigError> {
+fn clock_drift_ppm(top: &Section<'_>) -> Result<u32, String> {
     const BEYOND: &str = "clock_drift_beyond_bound_ppm";
     let bound = u64::from(DRIFT_BOUND_PPM);
     let within = top.integer("clock_drift_ppm", Some(0), 0, bound)?;
@@ -128,6 +128,6 @@ fn clock_drift_ppm(top: &Section<'_>) -> Result<u32, ConfigError> {
     top.integer(BEYOND, None, bound + 1, MAX_DRIFT_PPM).map(|beyond| beyond as u32)
 }
 
-fn milliseconds(section: &Section<'_>, key: &str, default: Option<f64>, min_ms: f64) -> Result<Duration, ConfigError> {
+fn milliseconds(section: &Section<'_>, key: &str, default: Option<f64>, min_ms: f64) -> Result<Duration, String> {
     section.number(key, default, min_ms, MAX_DELAY_MS, "ms").map(|ms| Duration::from_secs_f64(ms / 1e3))
 }

@@ -23,7 +23,7 @@ use super::disk;
 use super::events::{self, PlannedEvent};
 use super::faults::{self, Faults};
 use super::metric::Metric;
-use super::section::{ConfigError, Section, as_number, quoted};
+use super::section::{Section, as_number, quoted};
 use crate::input;
 use crate::protocol::roster::{DEFAULT_CLIENTS, Roster};
 use leasekv::machine::disk::DiskFaults;
@@ -96,22 +96,21 @@ impl Config {
     /// # Errors
     ///
     /// If the file cannot be read, is larger than 1 MiB, or is not a valid config.
-    pub fn load(file: &Path) -> Result<Config, ConfigError> {
+    pub fn load(file: &Path) -> Result<Config, String> {
         Config::load_with_text(file).map(|(config, _)| config)
     }
 
     /// Like [`Config::load`], but also returns the file's contents.
-    pub(crate) fn load_with_text(file: &Path) -> Result<(Config, Vec<u8>), ConfigError> {
+    pub(crate) fn load_with_text(file: &Path) -> Result<(Config, Vec<u8>), String> {
         let shown = input::name(file);
         // Count the bytes while reading, because a pipe does not report its length.
         let mut text = Vec::new();
-        input::open(file)
-            .map_err(ConfigError)?
+        input::open(file)?
             .take(MAX_FILE_BYTES + 1)
             .read_to_end(&mut text)
-            .map_err(|error| ConfigError(format!("{shown}: {error}")))?;
+            .map_err(|error| format!("{shown}: {error}"))?;
         if text.len() as u64 > MAX_FILE_BYTES {
-            return Err(ConfigError(format!("{shown}: larger than {MAX_FILE_BYTES} bytes")));
+            return Err(format!("{shown}: larger than {MAX_FILE_BYTES} bytes"));
         }
         let name = match input::is_stdio(file) {
             true => "stdin".to_owned(),
@@ -125,12 +124,12 @@ impl Config {
     /// # Errors
     ///
     /// If the text is not a valid config.
-    pub fn parse(text: &[u8], file: &str, name: String) -> Result<Config, ConfigError> {
-        let text = text::decode(text).map_err(|problem| ConfigError(format!("{file}: {problem}")))?;
+    pub fn parse(text: &[u8], file: &str, name: String) -> Result<Config, String> {
+        let text = text::decode(text).map_err(|problem| format!("{file}: {problem}"))?;
         let value: Value = serde_json::from_str(text)
-            .map_err(|error| ConfigError(format!("{file}: not JSON: {}", input::json_error(text, &error))))?;
+            .map_err(|error| format!("{file}: not JSON: {}", input::json_error(text, &error)))?;
         let Value::Object(map) = &value else {
-            return Err(ConfigError(format!("{file}: {}: a config is a JSON object", quoted(&value))));
+            return Err(format!("{file}: {}: a config is a JSON object", quoted(&value)));
         };
         let top = Section { file, path: "", map };
         if let Some(wait) = map.get("wait") {
@@ -211,7 +210,7 @@ impl Config {
     }
 }
 
-fn purpose(top: &Section<'_>) -> Result<Option<String>, ConfigError> {
+fn purpose(top: &Section<'_>) -> Result<Option<String>, String> {
     let Some(value) = top.map.get("purpose") else {
         return Ok(None);
     };
@@ -226,7 +225,7 @@ fn purpose(top: &Section<'_>) -> Result<Option<String>, ConfigError> {
         })
 }
 
-fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
+fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], String> {
     const ALLOWED: &str = "three numbers from 0, none below the one before (bonus, full, partial)";
     let section = tests.section("benchmarks", "tests.benchmarks.")?;
     section.deny_unknown_keys(&Metric::ALL.map(Metric::name))?;
@@ -244,7 +243,7 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
 
 /// Reads the seed, which can be any integer. A negative seed is cast to `u64`. A seed that does not fit into 64 bits is
 /// read as an `f64`, and its bit pattern is used.
-fn seed(top: &Section<'_>) -> Result<Option<u64>, ConfigError> {
+fn seed(top: &Section<'_>) -> Result<Option<u64>, String> {
     let Some(value) = top.map.get("seed") else {
         return Ok(None);
     };

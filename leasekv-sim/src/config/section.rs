@@ -3,7 +3,6 @@
 //!
 //! This module is generic: it must not know any particular config key.
 
-use std::fmt;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
@@ -12,18 +11,6 @@ use serde_json::{Map, Value};
 const QUOTED_CHARACTERS: usize = 60;
 /// The longest duration that a config may set, such as its `lifetime` or the length of a pause.
 pub(super) const MAX_SECONDS: f64 = 86_400.0;
-
-/// An error in a config file, described in one line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigError(pub(super) String);
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 /// A JSON object in a config file. The file name and the key path are kept for error messages.
 pub(super) struct Section<'a> {
@@ -34,17 +21,17 @@ pub(super) struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    pub(super) fn invalid_value(&self, key: &str, value: &Value, allowed: &str) -> ConfigError {
+    pub(super) fn invalid_value(&self, key: &str, value: &Value, allowed: &str) -> String {
         let Section { file, path, .. } = self;
-        ConfigError(format!("{file}: {path}{key} = {}: {allowed}", quoted(value)))
+        format!("{file}: {path}{key} = {}: {allowed}", quoted(value))
     }
 
-    pub(super) fn required(&self, key: &str, allowed: &str) -> Result<&'a Value, ConfigError> {
+    pub(super) fn required(&self, key: &str, allowed: &str) -> Result<&'a Value, String> {
         let Section { file, path, .. } = self;
-        self.map.get(key).ok_or_else(|| ConfigError(format!("{file}: {path}{key} is missing: {allowed}")))
+        self.map.get(key).ok_or_else(|| format!("{file}: {path}{key} is missing: {allowed}"))
     }
 
-    pub(super) fn deny_unknown_keys(&self, known: &[&str]) -> Result<(), ConfigError> {
+    pub(super) fn deny_unknown_keys(&self, known: &[&str]) -> Result<(), String> {
         match self.map.iter().find(|(key, _)| !known.contains(&key.as_str())) {
             None => Ok(()),
             Some((key, value)) => {
@@ -55,7 +42,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    pub(super) fn section(&self, key: &str, path: &'a str) -> Result<Section<'a>, ConfigError> {
+    pub(super) fn section(&self, key: &str, path: &'a str) -> Result<Section<'a>, String> {
         match self.required(key, "an object")? {
             Value::Object(map) => Ok(Section { file: self.file, path, map }),
             other => Err(self.invalid_value(key, other, "an object")),
@@ -69,7 +56,7 @@ impl<'a> Section<'a> {
         min: f64,
         max: f64,
         unit: &str,
-    ) -> Result<f64, ConfigError> {
+    ) -> Result<f64, String> {
         let gap = if unit.is_empty() { "" } else { " " };
         let allowed = format!("a number from {min} to {max}{gap}{unit}");
         let value = match (self.map.get(key), default) {
@@ -81,22 +68,22 @@ impl<'a> Section<'a> {
             .ok_or_else(|| self.invalid_value(key, value, &allowed))
     }
 
-    pub(super) fn seconds(&self, key: &str, default: Option<f64>, min: f64) -> Result<Duration, ConfigError> {
+    pub(super) fn seconds(&self, key: &str, default: Option<f64>, min: f64) -> Result<Duration, String> {
         self.number(key, default, min, MAX_SECONDS, "seconds").map(Duration::from_secs_f64)
     }
 
-    pub(super) fn fraction(&self, key: &str, default: f64) -> Result<f64, ConfigError> {
+    pub(super) fn fraction(&self, key: &str, default: f64) -> Result<f64, String> {
         self.number(key, Some(default), 0.0, 1.0, "")
     }
 
-    pub(super) fn flag(&self, key: &str) -> Result<bool, ConfigError> {
+    pub(super) fn flag(&self, key: &str) -> Result<bool, String> {
         let Some(value) = self.map.get(key) else {
             return Ok(false);
         };
         value.as_bool().ok_or_else(|| self.invalid_value(key, value, "true or false"))
     }
 
-    pub(super) fn integer(&self, key: &str, default: Option<u64>, min: u64, max: u64) -> Result<u64, ConfigError> {
+    pub(super) fn integer(&self, key: &str, default: Option<u64>, min: u64, max: u64) -> Result<u64, String> {
         let allowed = format!("a whole number from {min} to {max}");
         let value = match (self.map.get(key), default) {
             (None, Some(default)) => return Ok(default),

@@ -32,7 +32,7 @@ fn merge(into: &mut Value, changes: Value) {
     }
 }
 
-fn parse(value: &Value) -> Result<Config, ConfigError> {
+fn parse(value: &Value) -> Result<Config, String> {
     Config::parse(value.to_string().as_bytes(), "f.json", "f".to_owned())
 }
 
@@ -166,14 +166,14 @@ fn every_required_key_is_missed() {
     for key in ["lifetime", "replicas", "requests", "tests"] {
         let mut value = example();
         value.as_object_mut().unwrap().remove(key);
-        let error = parse(&value).unwrap_err().to_string();
+        let error = parse(&value).unwrap_err();
         assert!(error.starts_with(&format!("f.json: {key} is missing: ")), "{error}");
     }
     for metric in Metric::ALL {
         let mut value = example();
         let benchmarks = value["tests"]["benchmarks"].as_object_mut().unwrap();
         benchmarks.remove(metric.name());
-        let error = parse(&value).unwrap_err().to_string();
+        let error = parse(&value).unwrap_err();
         let said = format!("f.json: tests.benchmarks.{} is missing: three", metric.name());
         assert!(error.starts_with(&said), "{error}");
     }
@@ -181,7 +181,7 @@ fn every_required_key_is_missed() {
 
 #[test]
 fn what_is_not_a_json_object_is_said() {
-    let error = |text: &str| Config::parse(text.as_bytes(), "f.json", String::new()).unwrap_err().to_string();
+    let error = |text: &str| Config::parse(text.as_bytes(), "f.json", String::new()).unwrap_err();
     assert_eq!(error("[1]"), "f.json: [1]: a config is a JSON object");
     assert!(error("{\n \"a\": }").starts_with("f.json: not JSON: "));
     assert!(error("{\n \"a\": }").ends_with("at line 2 column 7"));
@@ -203,7 +203,7 @@ fn a_comment_and_a_markdown_fence_are_named() {
         ("{\"purpose\": \"// ``` #1\", }", "trailing comma"),
         ("{\"purpose\": \"#", "EOF"),
     ] {
-        let error = Config::parse(text.as_bytes(), "f.json", String::new()).unwrap_err().to_string();
+        let error = Config::parse(text.as_bytes(), "f.json", String::new()).unwrap_err();
         assert!(error.starts_with(&format!("f.json: not JSON: {said}")), "{text}: {error}");
     }
 }
@@ -229,14 +229,14 @@ fn a_file_is_read_up_to_a_limit_whatever_length_it_claims() {
     std::fs::write(&file, &text).unwrap();
     assert_eq!(Config::load(&file).unwrap(), config(json!({})));
     std::fs::write(&file, text + " ").unwrap();
-    let error = Config::load(&file).unwrap_err().to_string();
+    let error = Config::load(&file).unwrap_err();
     assert!(error.ends_with("larger than 1048576 bytes"), "{error}");
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn a_file_without_an_end_is_too_large() {
-    let error = Config::load(Path::new("/dev/zero")).unwrap_err().to_string();
+    let error = Config::load(Path::new("/dev/zero")).unwrap_err();
     assert_eq!(error, "/dev/zero: larger than 1048576 bytes");
 }
 
