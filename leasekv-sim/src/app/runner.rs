@@ -337,7 +337,7 @@ impl ResultCollector<'_> {
         }
         if let Some(trace) = trace.map(allowed) {
             let cause = output::cause(&report, violations.first());
-            self.worst_runs.record(&report, &cause, &trace, &mut self.written);
+            self.worst_runs.record(&report, &cause, &trace);
         }
         let mut sample = Sample::of(&report, broken_invariant.as_ref());
         if let Some(why) = aborted {

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use super::output_files::Written;
 use super::{kept_traces, replay, shrink};
 use crate::config::Metric;
 use crate::show::failure_kinds::{self, FailureKind};
@@ -36,7 +35,7 @@ impl WorstRuns {
 
     /// Records a run that failed with the error message `message`. Among runs that fail in the same way, saves the
     /// trace of the one with the most failed requests. In a tie, the run with more messages is chosen.
-    pub(crate) fn record(&mut self, report: &Report, message: &str, trace: &Trace, _written: &mut Written) {
+    pub(crate) fn record(&mut self, report: &Report, message: &str, trace: &Trace) {
         let mut description = failure_kinds::describe(message);
         let cause = report.main_cause();
         let mut group_key = cause.map_or_else(|| failure_kinds::normalize(message), failure_kinds::group_key);
@@ -54,10 +53,7 @@ impl WorstRuns {
             group_key.clone_from(&description);
             position = self.kinds.iter().position(|(kind, _)| is_of(&group_key, kind));
         }
-        let value = |metric| {
-            let position = Metric::ALL.iter().position(|it| *it == metric);
-            position.and_then(|position| report.verdict.values[position]).unwrap_or(0.0)
-        };
+        let value = |metric: Metric| report.verdict.values[metric as usize].unwrap_or(0.0);
         let badness = [value(Metric::Failures), value(Metric::TotalMsgs)];
         let position = position.unwrap_or_else(|| {
             let kind = FailureKind {

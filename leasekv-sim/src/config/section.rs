@@ -103,10 +103,5 @@ pub(crate) fn as_number(value: &Value) -> Option<f64> {
 
 /// Formats a value as one short line.
 pub(super) fn quoted(value: &Value) -> String {
-    let text = value.to_string();
-    let mut short: String = text.chars().take(QUOTED_CHARACTERS).collect();
-    if short.len() < text.len() {
-        short.push('…');
-    }
-    short
+    leasekv::text::excerpt(&value.to_string(), QUOTED_CHARACTERS)
 }

@@ -8,6 +8,7 @@ use super::summary::new_table;
 use crate::record::observed::{Origin, WrongValue};
 use crate::verdict::causes::{CauseKind, Diagnosis};
 use crate::verdict::samples::Sweep;
+use leasekv::text::excerpt;
 
 /// Failures are grouped by this many characters of their text.
 const MAX_TEXT: usize = 90;
@@ -63,7 +64,7 @@ pub(crate) fn wrong_value_key(wrong: &WrongValue) -> String {
 
 /// Returns the beginning of [`describe`]. The result is the same for all runs that failed in the same way.
 pub(crate) fn normalize(text: &str) -> String {
-    truncated(describe(text), MAX_TEXT)
+    excerpt(&describe(text), MAX_TEXT)
 }
 
 /// Returns the first line of a text, with every number, ID and random word replaced by `N`.
@@ -87,14 +88,7 @@ pub(crate) fn describe(text: &str) -> String {
     }
     end(&mut word, &mut plain);
     // Each decimal fraction has become `N.N`. Replace it by a single `N`, like any other number.
-    truncated(plain.replace("N.N", "N"), MAX_DESCRIPTION)
-}
-
-fn truncated(text: String, characters: usize) -> String {
-    match text.char_indices().nth(characters) {
-        Some((at, _)) => format!("{}…", &text[..at]),
-        None => text,
-    }
+    excerpt(&plain.replace("N.N", "N"), MAX_DESCRIPTION)
 }
 
 #[cfg(test)]

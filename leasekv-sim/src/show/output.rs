@@ -15,7 +15,7 @@ use crate::config::Metric;
 use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::stats::{Counters, mean, median, percentile};
 use crate::trace::Violation;
-use crate::verdict::causes::{CauseKind, Diagnosis};
+use crate::verdict::causes::{CauseKind, Diagnosis, plural};
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::DID_NOT_RECOVER;
 use crate::verdict::report::Report;
@@ -403,10 +403,6 @@ fn bursts(counters: &Counters) -> String {
 /// Describes how an overloaded host delayed the run. Returns `None` if it did not.
 fn late(lateness: &HostDelays) -> Option<String> {
     let mut texts = Vec::new();
-    let plural = |count: u64, thing: &str| match count {
-        1 => format!("1 {thing}"),
-        _ => format!("{count} {thing}s"),
-    };
     if lateness.stalls > 0 {
         let by = milliseconds(Some(lateness.longest_stall));
         texts.push(format!("{}, by up to {by}", plural(lateness.stalls, "turn")));

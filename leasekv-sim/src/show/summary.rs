@@ -129,10 +129,7 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
         row
     };
     for sweep in sweeps {
-        let lost = COUNTED.map(|metric| {
-            let index = Metric::ALL.iter().position(|it| *it == metric);
-            sweep.lost_tiers(index.expect("the metric is in the list of all metrics"))
-        });
+        let lost = COUNTED.map(|metric| sweep.lost_tiers(metric as usize));
         for (total, lost) in total.iter_mut().zip(lost) {
             *total += lost;
         }
@@ -150,9 +147,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
 fn doomed(sweeps: &[Sweep], text: &mut String) {
     let mut table = new_table(&["config", "doomed: median", "max", "others: median", "max", "runs with others"]);
     for sweep in sweeps {
-        let failures = Metric::ALL.iter().position(|it| *it == Metric::Failures);
         let counts = sweep.samples.iter().filter_map(|sample| {
-            let failures = sample.values[failures?]?;
+            let failures = sample.values[Metric::Failures as usize]?;
             Some((sample.doomed as f64, failures - sample.doomed as f64))
         });
         let (mut doomed, mut others): (Vec<f64>, Vec<f64>) = counts.unzip();

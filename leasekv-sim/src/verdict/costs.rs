@@ -14,8 +14,7 @@ const MAX_SHOWN: usize = 3;
 /// Explains in a few lines why the run missed the best possible grade for `metric`. Returns no lines if the run got
 /// that grade, or if the metric is the latency.
 pub(crate) fn explain(report: &Report, metric: Metric) -> Vec<String> {
-    let index = Metric::ALL.iter().position(|it| *it == metric);
-    let index = index.expect("the metric is in the list of all metrics");
+    let index = metric as usize;
     let tier = report.verdict.tiers[index];
     if lost_tiers(tier, report.verdict.reachable[index]) == 0 {
         return Vec::new();

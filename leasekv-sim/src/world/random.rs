@@ -92,15 +92,7 @@ pub(crate) fn alphanumeric<const LENGTH: usize>(rng: &mut StreamRng) -> [u8; LEN
 
 /// Returns the MD5 hash of `text` as 32 lower-case hexadecimal digits.
 pub fn md5hex(text: &str) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let hash = Md5::digest(text.as_bytes());
-    let mut text = String::with_capacity(2 * hash.len());
-    for byte in hash {
-        for digit in [byte >> 4, byte & 15] {
-            text.push(char::from(DIGITS[usize::from(digit)]));
-        }
-    }
-    text
+    format!("{:032x}", u128::from_be_bytes(Md5::digest(text.as_bytes()).into()))
 }
 
 #[cfg(test)]
