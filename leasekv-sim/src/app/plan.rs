@@ -108,7 +108,7 @@ impl Task {
             }
             ReplicaMode::Processes(program) => {
                 let shown = program::display_path(program);
-                let replica = match program::is_own(program) {
+                let replica = match children::is_own(program) {
                     true => own,
                     false => Some(shown.as_str()),
                 };

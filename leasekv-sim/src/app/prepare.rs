@@ -21,6 +21,7 @@ use super::trace_files::TraceFiles;
 use crate::config::{Config, repeated_keys};
 use crate::drivers::python::debugger::Breakpoint;
 use crate::drivers::python::timings::MachineLoad;
+use crate::drivers::real::children;
 use crate::grading::points::Points;
 use crate::input;
 use leasekv::course::arguments::{OPTIONS_VARIABLE, parse_options};
@@ -269,7 +270,7 @@ fn replicas(options: &Options) -> Result<ReplicaMode, Refusal> {
         Some(program) => program::check(&program).map_err(unusable)?,
         None => program::simulator_path()?,
     };
-    let is_own = program::is_own(&program);
+    let is_own = children::is_own(&program);
     if options.r#virtual && !is_own {
         program::check_python(&program).map_err(unusable)?;
         let machine = match options.slow {

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::drivers::real::children::{self, BUILT_IN_REPLICA};
+use crate::drivers::real::children::BUILT_IN_REPLICA;
 
 /// The file names that the university courses CS 3700 and CS 4730 require for a student's replica program.
 const COURSE_PROGRAM_NAMES: [&str; 2] = ["3700kvstore", "4730kvstore"];
@@ -59,11 +59,6 @@ pub(crate) fn simulator_path() -> Result<PathBuf, String> {
 /// Whether this installation of the simulator must not run as a replica, as in an autograder.
 pub(crate) fn is_built_in_replica_off() -> bool {
     simulator_path().is_ok_and(|own| own.with_file_name(OFF_SWITCH).exists())
-}
-
-/// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
-pub(crate) fn is_own(program: &Path) -> bool {
-    children::is_own(program)
 }
 
 /// Formats a program's path for display. A path inside the current directory becomes relative.

@@ -66,11 +66,8 @@ impl Linearizability {
     ///
     /// Puts that were answered with `redirect` or `fail` are left out. Such a put may still take effect later. That
     /// causes no false alarm: the client at once retries with the same value, and the retry is in the history.
-    pub fn of(history: &[HistoryEvent]) -> Linearizability {
-        Linearizability::with_explanation(history).0
-    }
-
-    /// Like [`of`](Self::of), but also returns the explanation of a violation, without the diagram.
+    ///
+    /// For a violation, it also returns the explanation without the diagram.
     pub(super) fn with_explanation(history: &[HistoryEvent]) -> (Linearizability, Option<String>) {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => (Linearizability::Holds, None),

@@ -15,7 +15,7 @@ pub(crate) struct ReplicaStates {
     deaths: Vec<(usize, String)>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct ReplicaState {
     /// Whether the replica has sent its hello message since its last start.
     ready: bool,
@@ -34,15 +34,7 @@ struct ReplicaState {
 impl ReplicaStates {
     /// Creates the initial state, in which all replicas are still starting up but count as alive.
     pub(crate) fn new(replicas: usize) -> Self {
-        let standing = ReplicaState {
-            ready: false,
-            silenced: false,
-            dead: false,
-            presumed_dead: false,
-            paused_until: None,
-            restart: None,
-        };
-        ReplicaStates { alive: vec![true; replicas], all: vec![standing; replicas], deaths: Vec::new() }
+        ReplicaStates { alive: vec![true; replicas], all: vec![ReplicaState::default(); replicas], deaths: Vec::new() }
     }
 
     /// Returns whether each replica counts as alive.

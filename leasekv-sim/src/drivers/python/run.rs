@@ -264,7 +264,7 @@ impl<'o> Driver<'o> {
             tag,
             replicas: Vec::new(),
             outputs: Outputs::new(ids, lines.as_ref(), spec.keep_recording),
-            states: spec.keep_recording.then(StateLines::new),
+            states: spec.keep_recording.then(StateLines::default),
             directories,
             queue: Queue::new(),
             inboxes: Inboxes::new(roster.replicas()),

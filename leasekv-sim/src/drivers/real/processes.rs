@@ -134,7 +134,7 @@ pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(R
         None => DirectoryMode::Nowhere,
     };
     let mut children = Children::new(context.watchdog, mode).map_err(RunError::System)?;
-    let states = spec.keep_recording.then(StateLines::new);
+    let states = spec.keep_recording.then(StateLines::default);
     let lines = spec.show_output.then(|| context.terminal.lines());
     let ids = (0..roster.replicas()).map(|at| roster.replica(at));
     let outputs = Outputs::new(ids, lines.as_ref(), true);

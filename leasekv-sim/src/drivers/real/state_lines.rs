@@ -28,7 +28,7 @@ struct ProcessKey {
 }
 
 /// Collects the state reports that the replicas print on stderr.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::drivers) struct StateLines {
     lines: Arc<Mutex<Vec<Line>>>,
 }
@@ -74,10 +74,6 @@ struct StateReport {
 }
 
 impl StateLines {
-    pub(in crate::drivers) fn new() -> StateLines {
-        StateLines { lines: Arc::default() }
-    }
-
     /// Returns the sender for the state reports of a replica's first process.
     pub(in crate::drivers) fn sender(&self, replica: usize) -> StateSender {
         StateSender { process: ProcessKey { replica, number: 0 }, lines: Arc::clone(&self.lines) }
@@ -142,7 +138,7 @@ mod tests {
 
     #[test]
     fn reports_beyond_the_limit_take_no_memory() {
-        let collected = StateLines::new();
+        let collected = StateLines::default();
         let sender = collected.sender(0);
         for _ in 0..=MAX_LINES {
             assert!(sender.try_record(Duration::ZERO, LINE_START));
@@ -152,7 +148,7 @@ mod tests {
 
     #[test]
     fn what_is_told_is_put_on_the_runs_clock_and_the_rest_is_output() {
-        let lines = StateLines::new();
+        let lines = StateLines::default();
         let sender = lines.sender(1);
         let ms = Duration::from_millis;
         assert!(!sender.try_record(ms(5), "hello"));
@@ -169,7 +165,7 @@ mod tests {
 
     #[test]
     fn each_life_has_a_clock_of_its_own() {
-        let lines = StateLines::new();
+        let lines = StateLines::default();
         let ms = Duration::from_millis;
         let first = lines.sender(0);
         let line = |at_ms: u64| format!(r#"{LINE_START}{{"at_ns":{at_ms}000000,"term":1}}"#);
@@ -187,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_story_that_cannot_be_true_is_left_out() {
-        let lines = StateLines::new();
+        let lines = StateLines::default();
         let sender = lines.sender(0);
         let told = |at: u64, from: u64| {
             format!(r#"{LINE_START}{{"at_ns":{at},"log":{{"from":{from},"entries":[[1,"renew","FFFF",""]]}}}}"#)

@@ -68,12 +68,6 @@ impl ProcessTag {
     }
 }
 
-impl Default for ProcessTag {
-    fn default() -> Self {
-        ProcessTag::new()
-    }
-}
-
 impl fmt::Display for ProcessTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
