@@ -58,6 +58,15 @@ pub struct StateChange {
     pub log: Option<LogChange>,
 }
 
+/// The JSON of a line that begins with [`LINE_START`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StateReport {
+    /// The time of the change on the replica's clock.
+    pub at_ns: u64,
+    #[serde(flatten)]
+    pub change: StateChange,
+}
+
 /// A change to the log: `entries` replaces everything from index `from` on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogChange {

@@ -3,22 +3,12 @@
 
 use std::io::Write;
 
-use serde::Serialize;
-
-use super::state::{LINE_START, StateChange, StateWatch, VARIABLE};
+use super::state::{LINE_START, StateReport, StateWatch, VARIABLE};
 use crate::replica::View;
 
 /// Reports changes of the replica's state on stderr.
 pub(super) struct StateReporter {
     watch: StateWatch,
-}
-
-#[derive(Serialize)]
-struct Line {
-    /// The time of the change on the replica's clock.
-    at_ns: u64,
-    #[serde(flatten)]
-    change: StateChange,
 }
 
 impl StateReporter {
@@ -33,7 +23,7 @@ impl StateReporter {
     pub(super) fn report(&mut self, view: &View<'_>) {
         let at_ns = u64::try_from(view.now().since_epoch().as_nanos()).unwrap_or(u64::MAX);
         while let Some(change) = self.watch.next_change(view) {
-            if let Ok(text) = serde_json::to_string(&Line { at_ns, change }) {
+            if let Ok(text) = serde_json::to_string(&StateReport { at_ns, change }) {
                 let _ = writeln!(std::io::stderr(), "{LINE_START}{text}");
             }
         }

@@ -5,13 +5,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use serde::Deserialize;
-
 use crate::protocol::roster::Roster;
 use crate::record::time::nanoseconds;
 use crate::trace::State;
 use crate::trace::validate::LogLengths;
-use leasekv::course::state::{LINE_START, StateChange};
+use leasekv::course::state::{LINE_START, StateChange, StateReport};
 
 /// The maximum number of state reports in a run's trace. Later reports are dropped.
 const MAX_LINES: usize = 2_000_000;
@@ -64,13 +62,6 @@ impl StateSender {
             lines.push((self.process, arrival, text));
         }
     }
-}
-
-#[derive(Deserialize)]
-struct StateReport {
-    at_ns: u64,
-    #[serde(flatten)]
-    change: StateChange,
 }
 
 impl StateLines {
