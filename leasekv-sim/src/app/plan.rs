@@ -61,26 +61,15 @@ impl Task {
     /// Describes how the run is executed: the replica program, real or virtual time, and the command to reproduce it.
     pub(super) fn circumstances(&self, replicas: &ReplicaMode) -> Invocation {
         let command = format!("{} --seed {}", self.command(replicas), self.seed);
-        match replicas {
-            ReplicaMode::Processes(program) => Invocation {
-                is_virtual: false,
-                command,
-                program: program.display().to_string(),
-                replica_options: serde_json::Value::Null,
-            },
-            ReplicaMode::Python(program, _) => Invocation {
-                is_virtual: true,
-                command,
-                program: program.display().to_string(),
-                replica_options: serde_json::Value::Null,
-            },
-            ReplicaMode::Embedded(options) => Invocation {
-                is_virtual: true,
-                program: "embedded cores in virtual time".to_owned(),
-                replica_options: virtual_time::run_spec::constants(options),
-                command,
-            },
-        }
+        let (program, replica_options) = match replicas {
+            ReplicaMode::Processes(program) | ReplicaMode::Python(program, _) => {
+                (program.display().to_string(), serde_json::Value::Null)
+            }
+            ReplicaMode::Embedded(options) => {
+                ("embedded cores in virtual time".to_owned(), virtual_time::run_spec::constants(options))
+            }
+        };
+        Invocation { is_virtual: !matches!(replicas, ReplicaMode::Processes(_)), command, program, replica_options }
     }
 
     /// Builds the error message for a replica program that cannot run in virtual time: the reason `why`, followed by

@@ -327,20 +327,12 @@ impl Clients {
         let request = &mut self.requests[number as usize];
         request.refusals += u32::from(answer.kind != AnswerKind::Ok);
         match (answer.kind, request.op) {
-            (AnswerKind::Ok, _) => self.complete(number, answer.value.as_deref(), now, counters),
-            (AnswerKind::Redirect, _) => {
-                counters.redirects += 1;
-                Reaction::Retry(self.start_attempt(number, now, alive))
-            }
-            (AnswerKind::Fail, Op::Get) => {
-                counters.get_failures += 1;
-                Reaction::Retry(self.start_attempt(number, now, alive))
-            }
-            (AnswerKind::Fail, Op::Put) => {
-                counters.put_failures += 1;
-                Reaction::Retry(self.start_attempt(number, now, alive))
-            }
+            (AnswerKind::Ok, _) => return self.complete(number, answer.value.as_deref(), now, counters),
+            (AnswerKind::Redirect, _) => counters.redirects += 1,
+            (AnswerKind::Fail, Op::Get) => counters.get_failures += 1,
+            (AnswerKind::Fail, Op::Put) => counters.put_failures += 1,
         }
+        Reaction::Retry(self.start_attempt(number, now, alive))
     }
 
     /// Makes all clients forget the leader.
