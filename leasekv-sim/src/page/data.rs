@@ -375,8 +375,7 @@ fn truncated(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
     if text.len() <= cut {
         return Cow::Borrowed(data);
     }
-    let end = (0..=cut).rev().find(|end| text.is_char_boundary(*end));
-    let short = format!("{}… ({} bytes, in full in the trace)", &text[..end.unwrap_or(0)], text.len());
+    let short = format!("{}… ({} bytes, in full in the trace)", &text[..text.floor_char_boundary(cut)], text.len());
     Cow::Owned(to_raw_value(&short).expect("serializing a string cannot fail"))
 }
 

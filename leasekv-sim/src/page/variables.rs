@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use super::legible::legible;
 use super::size;
-use crate::record::sight::{Change, Edit, Replica, Scope, Value};
+use crate::record::sight::{Change, Edit, Replica, Value};
 use crate::record::time::nanoseconds;
 
 /// The largest number of variables of all replicas together.
@@ -32,11 +32,7 @@ pub(super) fn to_json(replicas: &[Replica], moment_ns: u64, max_bytes: usize) ->
         let variables = replica.variables.iter().zip(histories).map(|(variable, history)| {
             let mut object = history.within(share, moment_ns);
             object["name"] = json!(legible(&variable.name, MAX_NAME_CHARACTERS));
-            object["scope"] = json!(match variable.scope {
-                Scope::Attribute => "attribute",
-                Scope::Global => "global",
-                Scope::Local => "local",
-            });
+            object["scope"] = json!(variable.scope);
             object
         });
         json!({"list": variables.collect::<Json>(), "left_out": replica.variables.len() - histories.len()})
@@ -146,7 +142,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::record::sight::Variable;
+    use crate::record::sight::{Scope, Variable};
 
     const STEPS: usize = 3_000;
 

@@ -20,24 +20,19 @@ pub(crate) const MORE_INCORRECT: &str = "  and more like these";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tier {
     /// Extra credit: the value is strictly below the lowest of the metric's three thresholds.
-    Bonus,
+    Bonus = 0,
     /// Full credit: the metric is strictly below the second of its three thresholds.
-    Full,
+    Full = 1,
     /// Partial credit: the metric is strictly below the highest of its three thresholds.
-    Partial,
+    Partial = 2,
     /// No credit: the metric has missed all three thresholds, or was not graded.
-    None,
+    None = 3,
 }
 
 impl Tier {
     /// The grade as a number, from 0 for the best to 3 for the worst.
     pub fn number(self) -> u8 {
-        match self {
-            Tier::Bonus => 0,
-            Tier::Full => 1,
-            Tier::Partial => 2,
-            Tier::None => 3,
-        }
+        self as u8
     }
 
     /// The grade's name as shown to the user. The wording is that of the CS 3700 course's simulator.
