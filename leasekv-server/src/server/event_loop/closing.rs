@@ -80,6 +80,19 @@ pub(super) fn close_now(index: usize, shared: &mut Shared) {
     }
 }
 
+/// Frees the connections' unused buffers, and counts their unsent output again. Subscribers share the buffer of a long
+/// published message, and each is charged an equal part of it. When some subscribers have received the message or
+/// were closed, the share of the remaining ones grows.
+pub(super) fn shrink_and_recount(shared: &mut Shared) {
+    for index in indices_where(shared, |it| !it.output.is_empty() || it.measured_usage.overhead > 0) {
+        if let Some(mut connection) = shared.connections.take(index) {
+            connection.shrink();
+            connection.output.recount();
+            shared.connections.put_back(connection);
+        }
+    }
+}
+
 /// Cancels a blocking command such as BLPOP if the client has disconnected, so that no element is popped and then lost.
 /// If the pop is under way already, the member returns its elements.
 pub(super) fn unblock_if_closed(connection: &mut Connection, node: &mut Node) {

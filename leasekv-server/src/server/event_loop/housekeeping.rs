@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use super::closing::{close_now, indices_where};
+use super::closing::{close_now, indices_where, shrink_and_recount};
 use super::full_memory::FullMemory;
 use super::output::Output;
 use super::ports::Ports;
@@ -133,19 +133,6 @@ fn abort_copies(shared: &mut Shared) {
         );
     }
     unsent.into_iter().for_each(|index| close_now(index, shared));
-}
-
-/// Frees the connections' unused buffers, and counts their unsent output again. Subscribers share the buffer of a long
-/// published message, and each is charged an equal part of it. When some subscribers have received the message and
-/// released the buffer, the share of the remaining ones grows.
-fn shrink_and_recount(shared: &mut Shared) {
-    for index in indices_where(shared, |it| it.stuck_since.is_some() || it.measured_usage.overhead > 0) {
-        if let Some(mut connection) = shared.connections.take(index) {
-            connection.shrink();
-            connection.output.recount();
-            shared.connections.put_back(connection);
-        }
-    }
 }
 
 /// Closes three kinds of connections:

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::closing::{close, close_now, unblock_if_closed};
+use super::closing::{close, close_now, shrink_and_recount, unblock_if_closed};
 use super::lingering::Lingering;
 use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Outgoing};
@@ -135,8 +135,10 @@ impl Output {
     /// Copies published messages to the subscribers' output buffers, and disconnects the subscribers that read too
     /// slowly or have missed a message.
     pub(super) fn deliver_messages(&mut self, shared: &mut Shared) {
-        for index in channels::deliver(shared, &mut self.dirty) {
-            close_now(index, shared);
+        let slow = channels::deliver(shared, &mut self.dirty);
+        if !slow.is_empty() {
+            slow.into_iter().for_each(|index| close_now(index, shared));
+            shrink_and_recount(shared);
         }
     }
 
