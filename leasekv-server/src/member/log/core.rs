@@ -73,7 +73,7 @@ impl Core {
     /// `keyspace` must be the state as of the log's base, that is, with all compacted entries applied.
     pub(crate) fn new(consensus: Consensus<Batch>, mut keyspace: Keyspace, options: Options, seed: u64) -> Core {
         #[cfg(test)]
-        crate::member::tests::compare_snapshots();
+        super::raft_keys::compare_snapshots();
         keyspace.seed_rng(seed);
         let store = Store::new(keyspace, consensus.log().base().index);
         let log_time = LogTime::new(&consensus, store.keyspace.clock(), seed);

@@ -49,6 +49,8 @@ pub use observer::ApplyObserver;
 pub(super) use pacing::Pacing;
 pub(super) use progress::{MAX_TURN_GAP, Progress};
 pub(crate) use raft_keys::RaftKeys;
+#[cfg(test)]
+pub(super) use raft_keys::compare_snapshots;
 pub(super) use reads::{Reads, confirm_request, is_confirmed};
 pub(super) use store::{ApplyHooks, Words, run_each};
 pub(crate) use store::{Checkpoint, run_without_replies};

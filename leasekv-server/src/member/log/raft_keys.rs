@@ -54,3 +54,10 @@ impl SnapshotState for Snapshot {
         self.0.free_some()
     }
 }
+
+/// Makes this thread's keyspaces compare their snapshots after undoing a trial, and after applying its outcome.
+#[cfg(test)]
+pub(crate) fn compare_snapshots() {
+    crate::redis::hooks::SNAPSHOTS.set(Some(|work| allocation_counter::opt_out(work)));
+    assert!(Keyspace::new(0).small_snapshot().is_some());
+}

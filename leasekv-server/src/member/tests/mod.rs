@@ -33,9 +33,3 @@ impl Member {
         self.core.take_snapshot();
     }
 }
-
-/// Makes this thread's keyspaces compare their snapshots after undoing a trial, and after applying its outcome.
-pub(super) fn compare_snapshots() {
-    crate::redis::hooks::SNAPSHOTS.set(Some(|work| allocation_counter::opt_out(work)));
-    assert!(crate::redis::Keyspace::new(0).small_snapshot().is_some());
-}

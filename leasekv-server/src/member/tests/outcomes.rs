@@ -62,7 +62,7 @@ pub(super) struct Tried {
 
 /// Tries requests 10 ms after the last entry.
 pub(super) fn try_out(keyspace: &mut Keyspace, requests: &[Words], part_bytes: usize) -> Tried {
-    super::compare_snapshots();
+    crate::member::log::compare_snapshots();
     let first = Batch { at_ms: keyspace.time_ms() + 10, requests: [].into() };
     let mut clock = keyspace.clock();
     first.update_clock(&mut clock);
