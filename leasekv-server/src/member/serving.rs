@@ -152,7 +152,7 @@ impl Member {
     /// socket.
     pub(crate) fn note_socket_delay(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
         let now_ms = self.core.log_time.us_at(now) / 1_000;
-        self.forwarding.origin.note_socket_delay(connection, delay, now_ms);
+        self.forwarding.origin.reads.note_socket_delay(connection, delay, now_ms);
     }
 
     /// Routes a request again after it has waited.

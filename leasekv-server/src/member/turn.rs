@@ -180,7 +180,7 @@ impl Member {
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             requests.resolve_stream_starts(core);
-            origin.resolve_stream_starts(core);
+            origin.reads.resolve_stream_starts(core);
             clients.returns.begin_entry(entry);
             let predates_start = entry.index <= last_at_start.index && entry.term <= last_at_start.term;
             let readers = Readers::default();

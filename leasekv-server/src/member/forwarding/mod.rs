@@ -293,7 +293,7 @@ impl Forwarding {
             Message::Resend { run, from: number } => {
                 // This message also serves as the echo of a health probe, whose number is in `run`.
                 health.note_echo(from, run, core.now());
-                origin.resend(run, number);
+                origin.logged.resend(run, number);
             }
             Message::Question { serial } if serial & ONLY_TIME != 0 => {
                 self.answer(from, serial, core.now(), core, clients);
@@ -304,7 +304,7 @@ impl Forwarding {
                 inbox.read_index_requests.add(serial, request);
             }
             Message::Answer { serial, commit, at_ms } => {
-                origin.note_read_index(serial, commit.index, at_ms);
+                origin.reads.note_read_index(serial, commit.index, at_ms);
                 *reported_commit = commit.max(*reported_commit);
                 let serial = serial & !ONLY_TIME;
                 if origin.has_issued(serial) && commit.term == core.consensus.term() {
@@ -312,7 +312,7 @@ impl Forwarding {
                 }
             }
             Message::Committed(commit) => *reported_commit = commit.max(*reported_commit),
-            Message::Durations(all) => origin.note_durations(&all),
+            Message::Durations(all) => origin.logged.note_durations(&all),
             Message::Survey if core.consensus.is_leader() => self.send(from, Copies::report(core), core, clients),
             Message::Survey => _ = self.applied.informed.remove(&from),
             Message::Copies(copies) => self.copies = Copies(copies),
@@ -444,21 +444,22 @@ impl Forwarding {
             return;
         };
         let applied = core.consensus.log().id_at(core.applied()).expect("only applied entries are removed");
-        self.origin.follow_term(term, if makes(Mistake::NoFence) { term } else { applied.term });
+        self.origin.logged.follow_term(term, if makes(Mistake::NoFence) { term } else { applied.term });
         is_probe_due |= std::mem::replace(&mut self.probed_term, term) != term;
         if is_probe_due {
-            self.send(leader, self.origin.probe(term), core, clients);
+            self.send(leader, self.origin.logged.probe(term), core, clients);
         }
         let max_bytes = core.options.entry_bytes;
         while self.freezes.may_send_to(leader, core)
             && !self.given_up.is_stalling(|| now)
-            && let Some(parcel) = self.origin.next_parcel(term, max_bytes, |connection| clients.awaits_pop(connection))
+            && let Some(parcel) =
+                self.origin.logged.next_parcel(term, max_bytes, |connection| clients.awaits_pop(connection))
         {
             self.send(leader, Message::Parcel(parcel), core, clients);
         }
         // The report may get lost, and so may the parcels to which it refers. So each probe repeats it.
         if (std::mem::take(&mut self.has_closings) || is_probe_due)
-            && let Some(report) = self.origin.report_closed(&self.given_up, clients)
+            && let Some(report) = self.origin.logged.report_closed(&self.given_up, clients)
         {
             self.send(leader, report, core, clients);
         }
@@ -513,7 +514,7 @@ impl Forwarding {
         for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
             self.send(member, Message::Accesses { term: core.consensus.term(), all: accesses }, core, clients);
         }
-        self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
+        self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.logged.note_calls(ticket, calls));
         let (Forwarding { inbox, outbox, .. }, commit) = (&mut *self, core.last_committed());
         if inbox.announce(commit.index) {
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, Message::Committed(commit))));
@@ -617,7 +618,7 @@ impl Forwarding {
         let served = clients.served.connections();
         let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
         let connections = self.origin.busy_connections().chain(others).collect();
-        self.origin.as_ended_run().into_iter().for_each(|run| clients.returns.note_ended_run(run));
+        self.origin.logged.as_ended_run().into_iter().for_each(|run| clients.returns.note_ended_run(run));
         self.origin.drop_connections(&connections);
         requests.close(&connections, clients);
     }
