@@ -135,8 +135,7 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
                 if is_known { (more as f64 / seconds).round() } else { 0.0 }
             };
             let (commits, requests) = (rate("commit_index"), rate("total_commands_processed"));
-            let lease = info.number("lease_ms");
-            let line = format!("{state}  lease {lease:>3} ms  {commits:>6} commits/s  {requests:>7} requests/s");
+            let line = format!("{state}  {commits:>6} commits/s  {requests:>7} requests/s");
             match is_terminal {
                 true => text += &format!("{line}\x1b[K\n"),
                 false if state != *last_state => text += &format!("{state}\n"),

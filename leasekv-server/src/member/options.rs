@@ -19,10 +19,13 @@ pub(super) const APPLIED_BYTES_PER_TURN: Budget = Budget { usual: 1 << 20, least
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     pub consensus: consensus::Options,
-    /// The shortest lease duration that the leader may choose. During its lease, the leader serves reads without
-    /// contacting the followers, and a successor must wait for the lease to end. A shorter lease speeds up failover,
-    /// but needs more renewals, and each renewal costs a disk sync.
+    /// The shortest lease duration that a leader with `--reads lease` may choose. During its lease, the leader serves
+    /// reads without contacting the followers, and a successor must wait for the lease to end. A shorter lease speeds
+    /// up failover, but needs more renewals, and each renewal costs a disk sync.
     pub shortest_lease: Duration,
+    /// The lease duration of a leader with quorum reads, which never uses its lease. It ends before any election
+    /// does, so a successor does not wait. It cannot be zero, because members reject such a configuration.
+    pub unused_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error reply before their own timeout.
     pub leader_wait_timeout: Duration,
@@ -61,6 +64,7 @@ impl Default for Options {
         Options {
             consensus: consensus_options(),
             shortest_lease: Duration::from_millis(80),
+            unused_lease: Duration::from_millis(1),
             leader_wait_timeout: Duration::from_secs(4),
             commit_timeout: Duration::from_secs(10),
             max_in_flight: 2,

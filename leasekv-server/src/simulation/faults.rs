@@ -306,7 +306,9 @@ pub(super) fn interrupt_outcome(cluster: &mut Cluster, index: usize) {
         1 => {
             _ = cluster.with_node(index, |node| {
                 let consensus = node.member.consensus_mut();
-                let change = Change::Lease(consensus.lease_duration() - Duration::from_millis(1));
+                // This is a millisecond less, unless that would be no lease.
+                let lease = consensus.lease_duration().max(Duration::from_millis(3)) - Duration::from_millis(1);
+                let change = Change::Lease(lease);
                 let present = consensus.log().configuration();
                 if let Some(Ok(next)) = present.map(|it| it.with_change(&change))
                     && consensus.may_configure()

@@ -68,6 +68,10 @@ pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256Plus
     limits.link_bytes = rng.random_bool(0.25).then(|| pick(&[2_000, 50_000], rng));
     limits.buffer_bytes = rng.random_bool(0.25).then(|| pick(&[16_000, 50_000], rng));
     limits.tracked_keys = rng.random_bool(0.2).then(|| pick(&[1, 3], rng));
+    // Only a lease that outlasts a commit can show that quorum reads never use it.
+    if seed.is_some_and(|seed| seed % 5 == 0) {
+        options.unused_lease = options.shortest_lease;
+    }
     limits.frees_keys = seed.is_some_and(|seed| seed % 3 > 0);
     (options, limits)
 }

@@ -120,6 +120,7 @@ impl Cluster {
         let identity = Identity { id: id(index), cluster: 1, seed: KEYSPACE_SEED, initial_members };
         let (mut settings, options) = (self.settings(index), self.options.clone());
         settings.holds_version = self.plan.hold.is_some_and(|hold| index < hold.members && now < hold.until);
+        let has_quorum_reads = self.plan.has_quorum_reads || self.plan.mixes_reads && self.rng.random();
         let machine = &mut self.machines[index];
         let (process, _) = enter(machine.host, || {
             let (clock, directory) = (Clock::start(), Directory::new(metadata));
@@ -127,7 +128,7 @@ impl Cluster {
             let node = Node::new(&settings, clock, identity, directory, recovered, options);
             let mut node = node.expect("it has left that directory itself");
             let record = node.record_start();
-            node.member.set_quorum_reads(self.plan.has_quorum_reads);
+            node.member.set_quorum_reads(has_quorum_reads);
             Process {
                 started: machine.host.clock.read(now),
                 busy_until: now + Duration::from_millis(1) / 20,

@@ -56,7 +56,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         has_changes: rng.random_bool(0.25),
         checks_follower_reads: true,
         is_varied: true,
-        has_quorum_reads: seed % 7 > 1,
+        has_quorum_reads: seed % 7 > 2,
+        mixes_reads: matches!(seed % 7, 1 | 2),
         guesses_always: seed.is_multiple_of(3),
         ..Plan::default()
     };

@@ -33,10 +33,12 @@ pub(crate) struct Hold {
 pub(crate) struct Plan {
     pub(crate) members: usize,
     pub(crate) forwarding_mistake: Option<forwarding::Mistake>,
-    /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
+    /// The duration of the lease with `--reads lease`. With `None`, it adapts to the commit latency.
     pub(crate) lease: Option<Duration>,
-    /// Whether the members run with the default for `--reads`, and not with `lease`.
+    /// Whether all members run with the default for `--reads`, and not with `lease`.
     pub(crate) has_quorum_reads: bool,
+    /// Without `has_quorum_reads`: whether each start of a member picks its `--reads` at random.
+    pub(crate) mixes_reads: bool,
     /// Whether clocks stand still in pauses, so that leases may overlap.
     pub(crate) stops_clocks: bool,
     /// Whether there are random faults.
@@ -86,6 +88,7 @@ impl Default for Plan {
             forwarding_mistake: None,
             lease: None,
             has_quorum_reads: true,
+            mixes_reads: false,
             stops_clocks: false,
             has_faults: true,
             has_changes: false,

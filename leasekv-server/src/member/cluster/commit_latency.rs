@@ -1,5 +1,5 @@
 //! Measures the leader's commit latency. Two settings are derived from it: how often the leader creates log entries,
-//! and the duration of its lease.
+//! and, with `--reads lease`, the duration of its lease.
 //!
 //! The lease duration is a trade-off:
 //! - A long lease prolongs outages. After a leader fails, nothing can be committed until its lease expires.
@@ -45,7 +45,7 @@ impl CommitLatency {
     pub(super) fn measure(&mut self, consensus: &Consensus<Batch>) {
         let (log, now) = (consensus.log(), consensus.now());
         // Measure only on a leader that has already committed in this term. The first commit would distort the average,
-        // because it waits for the previous leader's lease to expire.
+        // because it may wait for the previous leader's lease to expire.
         if !consensus.is_leader() || !consensus.is_up_to_date() {
             self.timed = None;
             return;

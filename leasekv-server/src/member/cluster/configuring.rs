@@ -197,17 +197,22 @@ impl Configurator {
     }
 
     /// Appends the cluster's first configuration entry if there is none yet. After that, keeps the configured lease
-    /// duration in line with the commit latency.
+    /// duration in line with this leader's `--reads`, and with the commit latency.
+    ///
+    /// The members may differ in `--reads`. That is safe, because a leader's lease and its successor's wait both
+    /// follow the duration in the log, whatever either would choose itself (`consensus/lease.rs`).
     pub(crate) fn maintain(&self, core: &mut Core) {
         if !may_configure(core) {
             return;
         }
         let (present, longest) = (core.consensus.lease_duration(), core.options.consensus.timing.lease);
-        let lease = match core.consensus.members().is_sole_voter() {
-            // With a single voter there is no failover that a long lease could delay. Use the longest lease, because
-            // each renewal costs a disk sync.
-            true => longest,
-            false => self.commit_latency.choose_lease(present, core.options.shortest_lease, longest),
+        let lease = if core.consensus.members().is_sole_voter() {
+            // With a single voter there is no failover that a long lease could delay.
+            longest
+        } else if core.has_quorum_reads {
+            core.options.unused_lease
+        } else {
+            self.commit_latency.choose_lease(present, core.options.shortest_lease, longest)
         };
         if core.consensus.log().configuration().is_none() {
             let initial_members = core.consensus.members().voters().iter();

@@ -57,8 +57,8 @@ pub(crate) struct Core {
     pub options: Options,
     /// Whether this member's disk works.
     pub disk: DiskState,
-    /// Whether a quorum must confirm the leadership for each read, even during the leader's lease. A new leader still
-    /// waits for its predecessor's lease to end, because the predecessor may have served reads under that lease.
+    /// Whether a quorum must confirm the leadership for each read, even during the leader's lease. Such a leader
+    /// configures a lease that is too short to delay its successor. It still waits for its own predecessor's lease.
     pub has_quorum_reads: bool,
     /// For tests: the entries in flight that come from a trial, each with a snapshot of the keyspace at the end of that
     /// trial.

@@ -8,8 +8,8 @@
 //!
 //! A follower's data counts as up to date at the moment when a message from the leader arrives, on two conditions: the
 //! follower has applied everything that the leader has reported as committed, and the leader does not doubt its quorum.
-//! A leader's data is up to date while it holds a lease. Staleness is the time since the last such moment. There are
-//! two variants:
+//! A leader's data is up to date while it holds a lease, and was so when it created its last committed entry. Staleness
+//! is the time since the last such moment. There are two variants:
 //!
 //! - [`Freshness::is_fresh`] counts from the arrival of the message. If the message has waited unread in a socket,
 //!   [`ReceiveBacklog`] estimates when it arrived. This variant decides whether the member is ready.
@@ -111,8 +111,8 @@ impl Freshness {
         let is_alone = consensus.members().is_sole_voter();
         let heard_ago = match consensus.is_leader() {
             true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
-            // If a commit takes longer than the lease duration, the lease has expired before it can be used. The commit
-            // still shows that this member led when it created the entry.
+            // If a commit takes longer than the lease duration, as is usual with quorum reads, the lease has expired
+            // before it can be used. The commit still shows that this member led when it created the entry.
             true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
             false => {
                 let waited = self.unread_since.map_or(Duration::ZERO, |at| consensus.now().since(at));

@@ -281,7 +281,7 @@ fn a_member_that_has_just_started_drops_no_entries_when_another_link_breaks() {
 #[test]
 fn a_restarted_leader_delivers_what_its_first_writes_publish() {
     // The wait for the old lease makes it commit all its first entries together.
-    let mut world = quiet_world(1, Plan { lease: Some(3 * SECOND), ..Plan::default() });
+    let mut world = quiet_world(1, Plan { lease: Some(3 * SECOND), has_quorum_reads: false, ..Plan::default() });
     // Without a snapshot, a leader would hold all requests until it has applied the log's switch again.
     (0..3).for_each(|index| _ = world.cluster.with_node(index, |node| node.member.keep_snapshot()));
     world.run_for(SECOND);

@@ -72,7 +72,7 @@ impl Probe for Readers {
     fn on_new_leader(&mut self, cluster: &mut Cluster, leader: usize) {
         let may_read = self.spares.contains_key(&leader) && self.reads.len() < MAX_READS;
         if may_read && cluster.plan.has_faults && !cluster.is_calm && cluster.rng.random_bool(0.6) {
-            // This is long enough for the followers to sync, and much shorter than a lease.
+            // This is long enough for the followers to sync, and much shorter than a lease that serves reads.
             let pause = Duration::from_millis(3);
             cluster.freeze(leader, 2 * pause);
             self.ambush = Some((leader, cluster.now + pause));
