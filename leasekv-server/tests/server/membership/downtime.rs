@@ -3,6 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use super::second_clusters::LOCK;
 use crate::client::{Value, assert_matches};
 use crate::cluster::Cluster;
@@ -27,10 +30,20 @@ fn a_lock_outlasts_steps_of_the_wall_clock_during_restarts() {
 
 /// With two members, the next leader is the former one, or gets that one's time.
 #[test]
-fn a_cluster_keeps_the_time_of_its_last_leader() {
-    let mut cluster = Cluster::with_data(2, &[]);
+fn a_cluster_keeps_the_time_of_its_last_leader_whoever_has_led_before() {
+    let (mut cluster, mut random) = (Cluster::with_data(2, &[]), StdRng::seed_from_u64(1));
     assert_eq!(cluster.submit_with_retries(&LOCK), Value::ok());
-    for hours in [1, 2, 3] {
+    // After two transfers, a process leads for the second time.
+    for (hours, transfers) in (1..).zip([0, 2, 1, 3]) {
+        for _ in 0..random.random_range(0..=2) {
+            let position = random.random_range(0..2);
+            cluster.kill(position);
+            cluster.restart(position);
+            cluster.assert_works();
+        }
+        (0..transfers).for_each(|_| _ = cluster.run_member("transfer"));
+        // A former leader tells the others its time only if its term has an entry with a timestamp.
+        assert_eq!(cluster.submit_with_retries(&["SET", "other", "1"]), Value::ok());
         restart_all(&mut cluster, hours);
         assert_matches!(cluster.submit_with_retries(&["TTL", "lock"]), Value::Integer(1..=600));
     }
