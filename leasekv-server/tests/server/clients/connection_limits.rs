@@ -175,16 +175,23 @@ fn wait_counts_the_members_that_have_the_write() {
     };
     let both = |local, others| Value::List(vec![Value::Integer(local), Value::Integer(others)]);
     for client in &mut clients {
-        assert_eq!(after_write(client, &["WAIT", "2", "0"]), Value::Integer(2));
         assert_eq!(after_write(client, &["WAITAOF", "1", "2", "0"]), both(1, 2));
+        assert_eq!(after_write(client, &["WAIT", "2", "0"]), Value::Integer(2));
+        // Both followers are known to have applied that write, so this count does not depend on their speed.
         assert_eq!(client.submit(&["WAIT", "3", "20"]), Value::Integer(2));
     }
     let refusal = cluster.client(follower).submit(&["WAIT", "0", "0"]).text();
     assert!(refusal.starts_with("ERR WAIT cannot be used with replica instances"), "{refusal}");
 
-    cluster.signal(last, rustix::process::Signal::STOP);
-    for client in &mut clients {
+    cluster.freeze(last);
+    let [direct, standalone @ ..] = &mut clients;
+    // At the cluster port, the running follower counts once it has applied the write, which may take longer than 50 ms.
+    let count = || Some(after_write(direct, &["WAIT", "2", "50"])).filter(|count| *count != Value::Integer(0));
+    assert_eq!(wait_until("a follower applies a write in time", count), Value::Integer(1));
+    for client in standalone {
         assert_eq!(after_write(client, &["WAIT", "2", "50"]), Value::Integer(1));
+    }
+    for client in &mut clients {
         client.send(&request(&["WAIT", "2", "0"])).expect("it is open");
     }
     let (mut observer, mut leaving) = (cluster.client(leader), cluster.client(leader));
