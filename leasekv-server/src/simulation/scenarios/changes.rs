@@ -151,3 +151,26 @@ fn a_founder_that_never_started_is_replaced() {
     world.cluster.start(2);
     assert_works_with(world, 3);
 }
+
+#[test]
+fn a_follower_learns_from_a_snapshot_that_a_member_was_replaced() {
+    let mut world = World::new(1, &Plan { has_faults: false, ..plan_with_changes(5) });
+    world.cluster.options.log_bytes = 0;
+    world.settle_down();
+    let leader = world.cluster.leader();
+    let [absent, old] = [1, 2].map(|step| (leader + step) % 5);
+    world.cluster.crash(absent);
+    let new = join(&mut world);
+    reach_goal(&mut world, &Goal::Replace { old: id(old), new });
+    let writer = world.connect(leader);
+    for _ in 0..20 {
+        world.send(writer, "INCR filler");
+        world.run_for(SECOND / 8);
+    }
+    world.cluster.start(absent);
+    let has_snapshot = |it: &World| it.cluster.machines[absent].duty.snapshot_at.is_some();
+    assert_eq!(world.wait_for("a snapshot", 3 * SECOND, has_snapshot), Ok(()));
+    let members = world.cluster.member(absent).members();
+    assert!(members.is_voter(new) && !members.contains(id(old)), "{members:?}");
+    assert_eq!(world.cluster.violation, None);
+}

@@ -79,6 +79,16 @@ impl<C: Command> RaftChecker<C> {
     }
 }
 
+/// Checks that a replica counts its quorums by the latest configuration in its log, however that has got there: by an
+/// append, a truncation, a snapshot or a restart.
+pub(super) fn check_members<C: Command>(replica: &Consensus<C>) -> CheckResult {
+    let (members, id) = (replica.members(), replica.members().own_id());
+    match replica.log().configuration().filter(|it| replica.options().members_change && it.members(id) != *members) {
+        Some(logged) => broken("the members are those of the log", format!("{id} has {members:?}, but logs {logged}")),
+        None => Ok(()),
+    }
+}
+
 fn check_change(before: &Configuration, next: &Configuration) -> CheckResult {
     let returns = |id: &Id| before.removed.contains(id) && next.seats.contains_key(id);
     if let Some(id) = before.ids().find(|id| returns(id) || !next.has_used(*id)) {

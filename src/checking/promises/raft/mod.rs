@@ -151,6 +151,7 @@ impl<C: Command> RaftChecker<C> {
         self.check_vote(replica)?;
         self.disks.check_hard_state(replica)?;
         self.follow_log(replica)?;
+        configurations::check_members(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
         // Check that no leader commits while an earlier leader's lease is valid. A new violation is possible only if
