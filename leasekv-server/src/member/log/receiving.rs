@@ -65,7 +65,7 @@ impl Core {
             if part.is_last {
                 break;
             }
-            self.store.compactor.load_part(&mut self.consensus, &mut self.store.keyspace);
+            self.store.compactor.load_part(&mut self.consensus, &self.store.keyspace);
             self.receiving.loaded_bytes += part.bytes;
         }
         true
@@ -172,8 +172,8 @@ impl Core {
         let mut keyspace = read(self)?;
         assert_eq!(keyspace.clock(), self.keyspace().clock(), "the keys are as of the last applied entry");
         keyspace.take_flushes();
-        keyspace.take_local_state(&mut self.store.keyspace);
-        (*self.store.keyspace, self.receiving.keys) = (keyspace, Keys::Present);
+        self.store.replace_keyspace(keyspace);
+        self.receiving.keys = Keys::Present;
         self.update_consensus();
         Ok(())
     }

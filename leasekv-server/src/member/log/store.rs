@@ -185,12 +185,19 @@ impl Store {
     /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
     /// the keyspace and the log.
     pub(crate) fn install_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
-        if let Some(mut old) = self.compactor.install(consensus, &mut self.keyspace) {
+        if let Some(keyspace) = self.compactor.install(consensus, &self.keyspace) {
             let last = consensus.snapshot_last();
             info!("a snapshot through {last} has replaced the log");
-            self.keyspace.take_local_state(&mut old);
+            self.replace_keyspace(keyspace.0);
             (self.applied, self.waiting_since) = (last.index, None);
         }
+    }
+
+    /// Replaces the replicated state by that of `new`. What belongs to this process stays, such as its limits,
+    /// subscribers and statistics. A running member must get other keys in no other way.
+    pub(super) fn replace_keyspace(&mut self, mut new: Keyspace) {
+        new.take_local_state(&mut self.keyspace);
+        *self.keyspace = new;
     }
 }
 

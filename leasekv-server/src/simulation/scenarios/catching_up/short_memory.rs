@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{GROWTH, LOG_BYTES, MANY_KEYS, Run, capture_logs, lines_with};
 use crate::member::tests::shortage::Process;
+use crate::redis::channels::ChannelKind;
 use crate::simulation::SECOND;
 use leasekv::consensus::RoleName;
 
@@ -40,6 +41,23 @@ impl Run {
         assert!(self.is_ready(follower) && self.world.cluster.violation.is_none());
     }
 
+    /// Asserts that a follower keeps its memory limit, its count of subscribers and its statistics while `replace` gives
+    /// it other keys.
+    #[track_caller]
+    fn assert_keeps_local_state(&mut self, follower: usize, replace: impl FnOnce(&mut Run)) {
+        let (subscriber, client) = (self.world.connect_standalone(self.bystander), self.world.connect(follower));
+        self.world.send(subscriber, "SUBSCRIBE news");
+        self.world.send(client, "NO-SUCH-COMMAND");
+        let kept = |run: &Run| {
+            let keyspace = run.world.cluster.member(follower).keyspace();
+            let has_subscriber = keyspace.channels().receivers_anywhere(ChannelKind::Ordinary, b"news") == 1;
+            [keyspace.process().is_some(), has_subscriber, keyspace.statistics().errors_by_code().contains_key("ERR")]
+        };
+        self.write_until("the subscriber and the error", |run| kept(run) == [true; 3]);
+        replace(self);
+        assert_eq!(kept(self), [true; 3], "the limit, the subscriber, the statistics");
+    }
+
     fn read_at(&mut self, index: usize) -> String {
         let client = self.world.connect(index);
         ["READONLY", "STRLEN key0"].into_iter().for_each(|line| self.world.send(client, line));
@@ -68,7 +86,7 @@ fn a_follower_frees_its_keys_if_its_room_is_short_and_serves_none_meanwhile() {
     let follower = run.follower(1);
     run.free_keys_of(follower);
     assert!(run.read_at(follower).starts_with("-LOADING") && !run.is_ready(follower));
-    assert_eq!(run.catch_up(follower), 1);
+    run.assert_keeps_local_state(follower, |run| assert_eq!(run.catch_up(follower), 1));
     assert_eq!(run.read_at(follower), ":10000");
 }
 
@@ -81,6 +99,10 @@ fn a_follower_with_enough_room_keeps_its_keys() {
     run.set_room(follower, LIMIT / 8);
     run.await_half_of_a_snapshot();
     assert_eq!(run.key_count(follower), MANY_KEYS);
+    run.assert_keeps_local_state(follower, |run| {
+        run.world.cluster.speed_up();
+        run.await_snapshot(follower);
+    });
 }
 
 #[test]
@@ -133,10 +155,12 @@ fn a_follower_with_freed_keys_votes_and_reads_its_directory_if_the_new_leader_se
     run.world.run_for(SECOND);
     run.writer = run.world.connect_standalone(successor);
     run.free_keys_of(follower);
-    run.world.cluster.speed_up();
-    run.world.cluster.cut_off(run.leader);
-    run.write_until("a new leader", |it| it.world.cluster.leader_term(successor).is_some());
-    assert_eq!(run.catch_up(follower), 0);
+    run.assert_keeps_local_state(follower, |run| {
+        run.world.cluster.speed_up();
+        run.world.cluster.cut_off(run.leader);
+        run.write_until("a new leader", |it| it.world.cluster.leader_term(successor).is_some());
+        assert_eq!(run.catch_up(follower), 0);
+    });
     run.assert_same_keys(follower, successor);
 }
 
