@@ -218,11 +218,10 @@ impl<S: Restorable> Compactor<S> {
     }
 
     /// Decodes the parts of the leader's snapshot that have arrived since the last call. After the final part, replaces
-    /// the log with the snapshot, and returns the snapshot's store. The caller must put that in the place of `store`.
+    /// the log and `store` with the snapshot, and returns the old store.
     ///
     /// Discards the snapshot if this replica has caught up without it.
-    #[must_use]
-    pub fn install<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &S) -> Option<S> {
+    pub fn install<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S) -> Option<S> {
         self.install_parts(consensus, store, usize::MAX)
     }
 
@@ -236,7 +235,7 @@ impl<S: Restorable> Compactor<S> {
     /// # Panics
     ///
     /// If that is the last part, which is for [`install`](Self::install).
-    pub fn load_part<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &S) {
+    pub fn load_part<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S) {
         assert!(self.next_part(consensus).is_none_or(|part| !part.is_last), "the last part is installed");
         self.install_parts(consensus, store, 1);
     }
@@ -258,7 +257,7 @@ impl<S: Restorable> Compactor<S> {
         (self.received, consensus.core.incoming) = (None, None);
     }
 
-    fn install_parts<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &S, count: usize) -> Option<S> {
+    fn install_parts<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S, count: usize) -> Option<S> {
         let core = &mut consensus.core;
         // Abandon a partly received snapshot if this replica has caught up without it, for example through appends from
         // a new leader.
@@ -284,7 +283,7 @@ impl<S: Restorable> Compactor<S> {
             return None;
         }
         self.free_gradually(store);
-        Some(new)
+        Some(std::mem::replace(store, new))
     }
 
     /// Keeps a reference to the data of `store`, so that dropping `store` is fast. `compact` later frees the data a
@@ -338,9 +337,7 @@ mod tests {
                         self.snapshots_taken += 1;
                     }
                     compactor.compact_through(consensus, commit, 1_000);
-                    if let Some(new) = compactor.install(consensus, store) {
-                        *store = new;
-                    }
+                    compactor.install(consensus, store);
                     let _ = consensus.renew_lease();
                     consensus.flush(self.now);
                     let sent: Vec<_> = consensus.drain_outbox().collect();
@@ -379,11 +376,11 @@ mod tests {
     fn a_partly_received_snapshot_is_freed_when_the_log_catches_up() {
         let (term, leader, now) = (Term(1), Id(1), Time::ZERO);
         let mut follower: Consensus<kv::Command> = Consensus::new(Id(0), &[leader, Id(2)], Options::default(), 0, now);
-        let (mut compactor, store) = (Compactor::default(), Store::new(10));
+        let (mut compactor, mut store) = (Compactor::default(), Store::new(10));
         let mut is_receiving_after = |body| {
             let incarnation = Incarnation(1);
             follower.receive(now, leader, Message { term, leader, incarnation, body });
-            assert!(compactor.install(&mut follower, &store).is_none());
+            assert!(compactor.install(&mut follower, &mut store).is_none());
             compactor.received().is_some()
         };
         let index = Index(1);

@@ -148,8 +148,7 @@ impl Service {
         // Compact before applying, so that no entry is applied and discarded in the same step. The invariant checks run
         // between steps, and need to see each applied entry.
         self.compact(consensus);
-        if let Some(store) = self.compactor.install(consensus, &self.store) {
-            self.store = store;
+        if self.compactor.install(consensus, &mut self.store).is_some() {
             self.next_snapshot = None;
             self.applied = consensus.snapshot_last().index;
             self.replies.on_snapshot_installed(consensus.log());

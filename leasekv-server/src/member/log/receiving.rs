@@ -65,7 +65,7 @@ impl Core {
             if part.is_last {
                 break;
             }
-            self.store.compactor.load_part(&mut self.consensus, &self.store.keyspace);
+            self.store.compactor.load_part(&mut self.consensus, &mut self.store.keyspace);
             self.receiving.loaded_bytes += part.bytes;
         }
         true

@@ -185,10 +185,12 @@ impl Store {
     /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
     /// the keyspace and the log.
     pub(crate) fn install_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
-        if let Some(keyspace) = self.compactor.install(consensus, &self.keyspace) {
+        if let Some(old) = self.compactor.install(consensus, &mut self.keyspace) {
             let last = consensus.snapshot_last();
             info!("a snapshot through {last} has replaced the log");
-            self.replace_keyspace(keyspace.0);
+            // The compactor has exchanged the keyspaces already, but knows nothing of their local state.
+            let new = std::mem::replace(&mut self.keyspace, old);
+            self.replace_keyspace(new.0);
             (self.applied, self.waiting_since) = (last.index, None);
         }
     }
