@@ -288,10 +288,9 @@ impl LogTime {
     /// subtracted from the value. Such drift adds up during a long partition.
     pub(crate) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
         let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
-        if let Some((term, reading)) =
-            self.resumed_in(clock).filter(|(term, _)| anchor.is_restored && *term == anchor.term)
-        {
-            return TimeReport::Counted { term: term.0, ms: reading.ms_at(now) };
+        // If this member's last term has no timestamp yet, its time continues that of the anchor's term.
+        if let Some((_, reading)) = self.resumed_in(clock).filter(|_| anchor.is_restored) {
+            return TimeReport::Counted { term: anchor.term.0, ms: reading.ms_at(now) };
         }
         if anchor.is_restored || !clock.log_version().has_own_clock() {
             return TimeReport::TimeOfDay { unix_ms: self.wall_clock.ms_at(now) };

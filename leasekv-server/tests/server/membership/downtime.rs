@@ -42,8 +42,6 @@ fn a_cluster_keeps_the_time_of_its_last_leader_whoever_has_led_before() {
             cluster.assert_works();
         }
         (0..transfers).for_each(|_| _ = cluster.run_member("transfer"));
-        // A former leader tells the others its time only if its term has an entry with a timestamp.
-        assert_eq!(cluster.submit_with_retries(&["SET", "other", "1"]), Value::ok());
         restart_all(&mut cluster, hours);
         assert_matches!(cluster.submit_with_retries(&["TTL", "lock"]), Value::Integer(1..=600));
     }
