@@ -25,7 +25,7 @@ fn commands_per_key(client: &mut Client) -> String {
 pub(crate) fn a_small_key_takes_few_commands() {
     for (body, at_source, at_target) in [
         (STRING, "getrange 2, strlen 2", "getrange 1"),
-        ("r('SET', i, i, 'EX', 9000)", "getrange 2, pexpiretime 2, strlen 2", "getrange 1, pexpireat 1, pexpiretime 1"),
+        ("r('SET', i, i, 'EX', 9000)", "getrange 2, pexpiretime 2, strlen 2", "getrange 1, pexpiretime 1, set 1"),
         (HASH, "hlen 2, hscan 2, memory|usage 2", "hlen 1, hmget 1, hset 1"),
     ] {
         let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));

@@ -152,38 +152,44 @@ impl WrittenKeys {
 }
 
 fn copy(
-    mut events: Vec<Event>,
+    events: Vec<Event>,
     database: usize,
     writer: &mut Writer,
     may_exist: &mut impl FnMut(&[u8]) -> bool,
 ) -> Result<(), Error> {
-    // Short strings are written together with `MSET`. That comes first, because their TTLs must follow it.
-    let mut strings = Vec::new();
-    events.retain_mut(|event| match event {
-        Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
-            if writer.fits_mset(database, &key.name, text) =>
-        {
-            strings.extend([key.name.clone(), std::mem::take(text)]);
-            false
+    let (mut events, mut strings) = (events.into_iter().peekable(), Vec::new());
+    while let Some(event) = events.next() {
+        match event {
+            Event::Begin(key) if may_exist(&key.name) && key.kind != Kind::String => {
+                writer.write(database, &key.name, &[b"DEL", &key.name])?;
+            }
+            Event::Begin(_) => {}
+            // A short string is complete with this part. `MSET` would leave many keys without their TTLs if the import
+            // were interrupted after it, so it gets only the strings that have none.
+            Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
+                if writer.fits_mset(database, &key.name, &text) =>
+            {
+                events.next_if(|next| matches!(next, Event::End(ended) if ended.name == key.name));
+                match key.expiry_ms {
+                    Some(ms) => {
+                        writer.write_with_time(database, &key.name, &[b"SET", &key.name, &text, b"PXAT"], ms)?
+                    }
+                    None => strings.extend([key.name.clone(), text]),
+                }
+            }
+            Event::Part(key, query, part) => copy_part(&key, &query.step, part, database, writer)?,
+            // Set the TTL last. Otherwise the key could expire between two parts, and the later parts would recreate it
+            // without a TTL.
+            Event::End(key) => {
+                if let Some(ms) = key.expiry_ms {
+                    writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], ms)?;
+                }
+            }
+            Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, &name, &[b"DEL", &name])?,
+            Event::Failed { name, failure: Failure::Unsupported(why), .. } => writer.give_up(database, &name, &why)?,
         }
-        _ => true,
-    });
-    writer.set_all(database, &strings)?;
-    events.into_iter().try_for_each(|event| match event {
-        Event::Begin(key) if may_exist(&key.name) && key.kind != Kind::String => {
-            writer.write(database, &key.name, &[b"DEL", &key.name])
-        }
-        Event::Begin(_) => Ok(()),
-        Event::Part(key, query, part) => copy_part(&key, &query.step, part, database, writer),
-        // Set the TTL last. Otherwise the key could expire between two parts, and the later parts would recreate it
-        // without a TTL.
-        Event::End(key) => match key.expiry_ms {
-            Some(expiry_ms) => writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], expiry_ms),
-            None => Ok(()),
-        },
-        Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, &name, &[b"DEL", &name]),
-        Event::Failed { name, failure: Failure::Unsupported(reason), .. } => writer.give_up(database, &name, &reason),
-    })
+    }
+    writer.set_all(database, &strings)
 }
 
 fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut Writer) -> Result<(), Error> {

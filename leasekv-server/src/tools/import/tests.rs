@@ -44,8 +44,10 @@ fn each_type_is_copied() {
         format!("XINFO GROUPS => []; XRANGE => []; XINFO STREAM => [last-generated-id 5-0 length :0]; {STREAM}");
     for (value, writes) in [
         (STRING, "MSET k v"),
-        (&format!("{STRING}; PEXPIRETIME k => :4000000000000"), "MSET k v, PEXPIREAT k 4000000000000"),
+        // An interruption must not separate a string from its TTL.
+        (&format!("{STRING}; PEXPIRETIME k => :4000000000000"), "SET k v PXAT 4000000000000"),
         (LIST, "RPUSH k a b"),
+        (&format!("{LIST}; PEXPIRETIME k => :4000000000000"), "RPUSH k a b, PEXPIREAT k 4000000000000"),
         (SET, "SADD k a b"),
         (SORTED_SET, "ZADD k 1.5 1"),
         (HASH, "HSET k f v g w, HPEXPIREAT k 4000000000000 FIELDS 1 g"),
@@ -120,7 +122,7 @@ fn ttls_are_left_unread_only_if_info_shows_that_there_are_none() {
         (empty, NONE, "INFO => db0:keys=1,expires=0; TYPE => none; PEXPIRETIME => :-2", "only the source has it"),
         (STRING, &format!("INFO => db0:keys=1,expires=1; {EXPIRING}"), "INFO => db0:expires=0", "a different TTL"),
         // This `INFO` does not count the key that `DBSIZE` counts.
-        (STRING, &format!("INFO => db0:keys=0,expires=0; {EXPIRING}"), EXPIRING, "PEXPIREAT k & both sides are equal"),
+        (STRING, &format!("INFO => db0:keys=0,expires=0; {EXPIRING}"), EXPIRING, "SET k v PXAT & both sides are equal"),
     ] {
         assert_has(&import(&sides(value, source, target), ""), expected);
     }
@@ -140,7 +142,7 @@ fn the_clocks_of_the_two_sides_need_not_agree() {
     let reported = |hours: i64| format!("PEXPIRETIME k => :{}", 4_000_000_000_000 + hours * HOUR_MS);
     let sides = sides(STRING, &format!("TIME => {HOUR_MS}; {}", reported(0)), &format!("TIME => {}", 3 * HOUR_MS));
     import(&sides, "");
-    let write = sides[1].take("PEXPIREAT").remove(0);
+    let write = sides[1].take("PXAT").remove(0);
     let expiry_ms: i64 = write.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("a time");
     assert!(expiry_ms.abs_diff(4_000_000_000_000 + 2 * HOUR_MS) < 600_000, "{write}");
 }
