@@ -19,6 +19,8 @@ use crate::table::{Kind, Spec, find, look_up};
 
 /// `redis.log` cuts longer messages, as Redis does.
 const MAX_LOGGED_BYTES: usize = 1024;
+/// Operators select all lines of the server with `RUST_LOG=leasekv_server`.
+const LOG_TARGET: &str = "leasekv_server::redis::script::commands";
 
 /// The errors for the arguments of `redis.call`.
 pub(super) const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
@@ -124,7 +126,7 @@ fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
         Some(3) => Level::Warn,
         Some(_) => return raise("ERR Invalid debug level."),
     };
-    if log::log_enabled!(level) && host.budget.may_log() {
+    if log::log_enabled!(target: LOG_TARGET, level) && host.budget.may_log() {
         let mut message = Vec::new();
         for word in (2..=args.count()).filter_map(|position| text(args.get(position))) {
             let room = MAX_LOGGED_BYTES.saturating_sub(message.len());
@@ -137,7 +139,7 @@ fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 _ => escaped.extend(character.escape_debug()),
             }
         }
-        log::log!(target: "leasekv_server::redis::script::commands", level, "script:{escaped}");
+        log::log!(target: LOG_TARGET, level, "script:{escaped}");
     }
     Ok(MultiValue::new())
 }

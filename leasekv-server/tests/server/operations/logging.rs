@@ -56,6 +56,18 @@ fn an_unknown_level_gets_a_warning_and_the_usual_log() {
 }
 
 #[test]
+fn a_level_for_the_server_covers_scripts_and_the_audit() {
+    let mut cluster = Cluster::launch(0, &[], None);
+    cluster.add(free_addresses(1)[0]);
+    cluster.set_shell_prelude("export RUST_LOG=leasekv_server=info; ");
+    cluster.restart(0);
+    cluster.submit_with_retries(&["EVAL", "redis.log(redis.LOG_NOTICE, 'hello')", "0"]);
+    cluster.await_log(0, "script: hello");
+    cluster.submit_with_retries(&["FLUSHALL"]);
+    cluster.await_log(0, "has sent FLUSHALL");
+}
+
+#[test]
 fn the_times_in_the_log_have_milliseconds() {
     let cluster = Cluster::start(1, &[]);
     cluster.await_log(0, "listening on");
