@@ -13,7 +13,7 @@ use crate::server::config::settings::Settings;
 use crate::server::outbound::resp::{Client, Limits};
 
 /// An empty server. Any other request gets `OK`.
-const EMPTY: &str = "INFO => ; TIME => 0; DBSIZE => :0; SCAN => [0 []]; TYPE => none; EXISTS => :0; PTTL => :-1; \
+const EMPTY: &str = "INFO => ; TIME => 0; DBSIZE => :0; SCAN => [0 []]; TYPE => none; PTTL => :-1; \
     PEXPIRETIME => :-1; MEMORY USAGE => :100; FUNCTION LIST => []";
 /// The end of each reply to `INFO`. Of two lines with the same name, the first counts.
 const USUAL_INFO: &str = "leasekv_version:1 log_version:9 role:master run_id:a maxmemory:0 used_memory:0 evicted_keys:0 \
@@ -125,7 +125,7 @@ impl Scripted {
 
     /// Adds rules such as `TYPE k => list then none; 3: DBSIZE => :1`, where 3 is a database. The first match applies.
     /// The reply `cut` closes the connection. A rule for `INFO` gives some lines of its reply. A rule for `TIME` gives
-    /// the number of milliseconds by which the server's clock is ahead.
+    /// the number of milliseconds by which the server's clock is ahead. Without a rule, `EXISTS` agrees with `TYPE`.
     pub(super) fn set(&self, rules: &str) {
         let rules = rules.split(';').filter_map(|rule| rule.split_once("=>")).map(|(start, replies)| {
             (start.trim().to_owned(), replies.split(" then ").map(|it| it.trim().to_owned()).collect())
@@ -164,6 +164,13 @@ impl Drop for Scripted {
 }
 
 impl State {
+    /// The replies of the first rule that matches a request.
+    fn replies(&mut self, line: &str, database: i64) -> Option<&mut Vec<String>> {
+        let placed = format!("{database}: {line}");
+        let rule = self.rules.iter_mut().find(|(start, _)| line.starts_with(start) || placed.starts_with(start));
+        rule.map(|(_, replies)| replies)
+    }
+
     /// `None` closes the connection.
     fn run(&mut self, request: &Value, database: &mut i64, is_queued: bool) -> Option<Value> {
         let words = Vec::from_iter(request.items().iter().map(|it| String::from_utf8_lossy(it.bytes())));
@@ -184,10 +191,15 @@ impl State {
         } else if is_queued && !["SELECT", "EVAL"].contains(&&*words[0]) {
             self.writes.push(placed.clone());
         }
-        let reply = match self.rules.iter_mut().find(|(start, _)| line.starts_with(start) || placed.starts_with(start))
-        {
-            Some((_, replies)) if replies.len() > 1 => replies.remove(0),
-            Some((_, replies)) => replies[0].clone(),
+        let reply = match self.replies(&line, *database) {
+            Some(replies) if replies.len() > 1 => replies.remove(0),
+            Some(replies) => replies[0].clone(),
+            None if words[0] == "EXISTS" => {
+                let found = words[1..].iter().filter(|key| {
+                    self.replies(&format!("TYPE {key}"), *database).is_some_and(|kinds| kinds[0] != "none")
+                });
+                format!(":{}", found.count())
+            }
             None => "OK".to_owned(),
         };
         Some(match &*words[0] {
