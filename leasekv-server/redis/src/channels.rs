@@ -476,6 +476,29 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_is_told_the_changes_counts_the_same_subscribers() {
+        let rng = &mut Xoshiro256PlusPlus::seed_from_u64(1);
+        let topics = [Topic::Channel, Topic::Pattern, Topic::Shard].map(|topic| topic(b"news".to_vec()));
+        let (mut own, mut other, mut subscribed) = (Channels::default(), Channels::default(), BTreeSet::new());
+        own.record_changes();
+        for _ in 0..500 {
+            let (topic, connection) = (&topics[rng.random_range(0..3)], rng.random_range(0..3));
+            if rng.random() {
+                own.subscribe(topic.clone(), connection);
+                subscribed.insert((topic, connection));
+            } else {
+                own.unsubscribe(topic.clone(), connection);
+                subscribed.remove(&(topic, connection));
+            }
+            for changed in own.take_changes().expect("they are recorded") {
+                other.set_count(1, changed.clone(), own.own_count(&changed));
+            }
+            let expected = subscribed.iter().filter(|(it, _)| *it == topic).count();
+            assert_eq!([own.own_count(topic), other.count_elsewhere(topic)], [expected; 2], "{topic:?}");
+        }
+    }
+
+    #[test]
     fn a_pattern_that_takes_quadratic_time_loses_its_subscribers() {
         let mut channels = Channels::default();
         for (subscriber, pattern) in [(1, "*a".to_owned()), (2, format!("*{}b", "a".repeat(4_000)))] {
