@@ -374,7 +374,7 @@ impl Member {
     }
 
     /// The format version of the log's entries, as of the last applied entry. It never decreases. For the differences
-    /// between the versions, see `redis/version.rs`.
+    /// between the versions, see `redis/src/version.rs`.
     pub fn version(&self) -> u32 {
         self.core.version().number()
     }
