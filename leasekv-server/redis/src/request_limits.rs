@@ -286,7 +286,7 @@ impl Limits {
         })
     }
 
-    /// The most bytes of a reply that is built without a [`Guard`]. Its buffer is copied when it grows.
+    /// The most bytes of a reply that is built without a `Guard`. Its buffer is copied when it grows.
     pub fn max_unguarded_reply_bytes(&self) -> usize {
         let left =
             |process: &dyn ProcessMemory| process.room(LONG_ALLOCATION_BYTES, true) - Threshold::Last.floor(process);

@@ -1,7 +1,7 @@
 //! Encodes the *items* that are stored on disk, such as log entries. Each frame (checksummed block) of a file holds a
 //! sequence of items.
 //!
-//! An item is a tag byte followed by its fields. Numbers are LEB128 varints. That is postcard's encoding of [`Item`],
+//! An item is a tag byte followed by its fields. Numbers are LEB128 varints. That is postcard's encoding of `Item`,
 //! so the order of its variants and fields is part of the disk format. This module must treat the contents of entries
 //! and snapshots as opaque bytes.
 

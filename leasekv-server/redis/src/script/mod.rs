@@ -1,7 +1,7 @@
 //! Scripts in Lua 5.1.
 //!
 //! A script runs once, at the leader, and behaves as in Redis 7: see [`run`]. Log entries up to version 4 hold the
-//! script itself, and every member runs it with the legacy interpreter: see [`eval`].
+//! script itself, and every member runs it with the legacy interpreter: see `eval`.
 //!
 //! Both use the library functions in this directory. What these return to a legacy script, and what they charge it,
 //! must never change.
@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | `engine` | the interpreter for scripts that run once |
 //! | `legacy` | the interpreter for old log entries, with its `budget` |
-//! | [`cache`] | the texts of scripts by their SHA-1 |
+//! | `cache` | the texts of scripts by their SHA-1 |
 //! | `header` | the first line of a script: `#!lua flags=…` |
 //! | `functions` | libraries of functions |
 //! | `host` | what library functions need from an interpreter |

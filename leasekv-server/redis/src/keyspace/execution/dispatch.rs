@@ -294,7 +294,7 @@ impl Keyspace {
     /// behind `now_ms`. The lag would give a wrong result if a requested key or field has expired since the last entry.
     ///
     /// If the command has no keys at fixed positions, as with `SCAN`, `XREAD` or the patterns of `SORT`, any expired key
-    /// in the database counts. A script finds out in an [attempt](super::attempt), unless it is in a transaction.
+    /// in the database counts. A script finds out in an attempt, unless it is in a transaction.
     pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);

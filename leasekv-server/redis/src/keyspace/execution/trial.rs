@@ -201,7 +201,7 @@ impl Trial<'_> {
     }
 
     /// Passes the [keys that have changed](Keyspace::changed_keys) since the last call to `take`, if any of the writes
-    /// [may have ended a wait](may_end_waits).
+    /// may have ended a wait.
     pub fn take_changed_keys(&mut self, take: impl FnOnce(&mut dyn Iterator<Item = Option<Scope>>)) {
         if std::mem::take(&mut self.may_end_waits) {
             take(&mut self.keyspace.changed_keys());
