@@ -18,6 +18,7 @@
 //! | `memory` | measures how much memory the process has left |
 //! | [`logging`] | writes the log without blocking |
 //! | `service` | reports the result of startup to systemd |
+//! | `records` | whether a TLS record has arrived in part |
 //! | `stream` | a socket with or without TLS, and the buffer for its output |
 //! | `checksums` | detects frames that were corrupted in transit |
 //! | `frames` | the protocol between members |
@@ -31,7 +32,6 @@
 //! | `x509` | reads the fields of certificates |
 //! | `expiry` | computes the validity period of a certificate chain |
 //! | `algorithms` | finds the algorithms in certificates that cannot be verified |
-//! | `records` | whether a TLS record has arrived in part |
 //! | `tls` | certificates and keys |
 //! | `links` | the connections that this member opens to the others |
 //! | `keep_alive` | sends heartbeats while a long command blocks the event loop |
