@@ -1,4 +1,4 @@
-//! Parses the requests that arrive on a connection.
+//! Parses the requests that arrive on a connection, and writes those that the tools send.
 //!
 //! Requests are parsed like in Redis, and errors have the same text. If a request arrives in many pieces, the parser
 //! continues where it stopped, instead of starting again with each piece.

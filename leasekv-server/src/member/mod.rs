@@ -9,7 +9,7 @@
 //! support the latest version, the leader logs a switch to it. The switch applies to all later entries, and cannot be
 //! undone.
 //!
-//! This module must not use a socket, read a clock, start a thread or open a file. The sibling module `redis` defines
+//! This module must not use a socket, read a clock, start a thread or open a file. The crate `leasekv-redis` defines
 //! requests, replies and the keyspace; `consensus` replicates the log.
 //!
 //! A [`Member`] consists of components. Each component owns its state. It may borrow other components, but never the
