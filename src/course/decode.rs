@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::str::Utf8Error;
 
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -37,45 +36,6 @@ pub enum Incoming {
         peer_message: PeerMessage,
     },
 }
-
-#[derive(Debug)]
-pub enum DecodeError {
-    /// The datagram is not UTF-8.
-    Text(Utf8Error),
-    /// The datagram does not begin with `{`.
-    NotAnObject,
-    /// The datagram is not JSON, or a key of its type has the wrong kind of value. Holds the parser's error.
-    Json(serde_json::Error),
-    /// A required key is missing.
-    Missing { message_type: String, key: &'static str },
-    /// A number exceeds [`MAX_NUMBER`](super::MAX_NUMBER).
-    Number,
-    /// The client's request ID (`MID`) is longer than [`MAX_MID_BYTES`](super::MAX_MID_BYTES). Holds the actual length.
-    Mid(usize),
-    /// The message type is unknown.
-    Type(String),
-}
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DecodeError::Text(error) => write!(f, "not a message: {error}"),
-            DecodeError::NotAnObject => f.write_str("not a message: expected a JSON object"),
-            DecodeError::Json(error) => write!(f, "not a message: {}", abridged(&error.to_string(), SHOWN_ERROR_BYTES)),
-            DecodeError::Missing { message_type, key } => {
-                write!(f, "a message of type {message_type} needs {key:?}")
-            }
-            DecodeError::Number => write!(f, "a term or an index is beyond {}", super::MAX_NUMBER),
-            DecodeError::Mid(length) => {
-                let limit = super::MAX_MID_BYTES;
-                write!(f, "an MID of {length} bytes; at most {limit} are allowed")
-            }
-            DecodeError::Type(found) => write!(f, "unknown type {:?}", abridged(found, SHOWN_TYPE_BYTES)),
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// The JSON fields of all message types that a replica receives. Unknown fields are ignored.
 #[derive(Deserialize)]
@@ -192,24 +152,25 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for UsedKeys<'_, A> {
 ///
 /// # Errors
 ///
-/// [`DecodeError`] with the reason, if the datagram is not a message to a replica.
-pub fn decode(bytes: &[u8]) -> Result<Incoming, DecodeError> {
+/// The reason, if the datagram is not a message to a replica.
+pub fn decode(bytes: &[u8]) -> Result<Incoming, String> {
     // Validate UTF-8 once for the whole datagram. `serde_json` would validate each string separately, which takes three
     // times as long.
-    let text = std::str::from_utf8(bytes).map_err(DecodeError::Text)?;
+    let text = std::str::from_utf8(bytes).map_err(|error| format!("not a message: {error}"))?;
     // serde would also fill a struct from an array, by position.
     if !text.trim_ascii_start().starts_with('{') {
-        return Err(DecodeError::NotAnObject);
+        return Err("not a message: expected a JSON object".to_owned());
     }
-    let datagram = parse(text).map_err(DecodeError::Json)?;
+    let datagram =
+        parse(text).map_err(|error| format!("not a message: {}", abridged(&error.to_string(), SHOWN_ERROR_BYTES)))?;
     if matches!(&*datagram.r#type, "get" | "put") { request(datagram) } else { peer_message(datagram) }
 }
 
-fn request(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
+fn request(datagram: Datagram<'_>) -> Result<Incoming, String> {
     let required = Required(&datagram.r#type);
     let mid = required.value(datagram.mid, "MID")?;
     if mid.len() > super::MAX_MID_BYTES {
-        return Err(DecodeError::Mid(mid.len()));
+        return Err(format!("an MID of {} bytes; at most {} are allowed", mid.len(), super::MAX_MID_BYTES));
     }
     let key = required.value(datagram.key, "key")?;
     let operation = match &*datagram.r#type {
@@ -219,12 +180,14 @@ fn request(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
     Ok(Incoming::Request { to: datagram.dst, request: Request { client: datagram.src, mid, operation } })
 }
 
-fn peer_message(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
+fn peer_message(datagram: Datagram<'_>) -> Result<Incoming, String> {
     let required = Required(&datagram.r#type);
     let last = || required.log_id(datagram.last, "last");
     let sent_at = || required.value(datagram.sent_ns, "sent_ns").map(read_time);
-    let vote_request = || Ok(VoteRequest { last: last()?, leader_suspected: datagram.suspicion.unwrap_or(false) });
-    let vote_response = || Ok(VoteResponse { granted: required.value(datagram.granted, "granted")?, last: last()? });
+    let vote_request =
+        || Ok::<_, String>(VoteRequest { last: last()?, leader_suspected: datagram.suspicion.unwrap_or(false) });
+    let vote_response =
+        || Ok::<_, String>(VoteResponse { granted: required.value(datagram.granted, "granted")?, last: last()? });
     let body = match &*datagram.r#type {
         "append" => Body::Append(Append {
             entries: read_all(required.value(datagram.entries, "entries")?, |it| it.0)?,
@@ -262,9 +225,9 @@ fn peer_message(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
         "pre_vote_response" => Body::PreVoteResponse(vote_response()?),
         "vote_response" => Body::VoteResponse(vote_response()?),
         "timeout_now" => Body::TimeoutNow,
-        unknown => return Err(DecodeError::Type(unknown.to_owned())),
+        unknown => return Err(format!("unknown type {:?}", abridged(unknown, SHOWN_TYPE_BYTES))),
     };
-    let term = read_term(required.value(datagram.term, "term")?).ok_or(DecodeError::Number)?;
+    let term = read_term(required.value(datagram.term, "term")?).ok_or_else(too_large)?;
     let incarnation = Incarnation(required.value(datagram.life, "life")?);
     let report = match (datagram.applied, datagram.settled) {
         (None, None) => None,
@@ -279,23 +242,27 @@ fn peer_message(datagram: Datagram<'_>) -> Result<Incoming, DecodeError> {
 }
 
 /// Converts a list with `read`, which returns `None` for an item with too large a number.
-fn read_all<W, T>(list: Vec<W>, read: impl Fn(W) -> Option<T>) -> Result<Vec<T>, DecodeError> {
-    list.into_iter().map(read).collect::<Option<_>>().ok_or(DecodeError::Number)
+fn read_all<W, T>(list: Vec<W>, read: impl Fn(W) -> Option<T>) -> Result<Vec<T>, String> {
+    list.into_iter().map(read).collect::<Option<_>>().ok_or_else(too_large)
+}
+
+fn too_large() -> String {
+    format!("a term or an index is beyond {}", super::MAX_NUMBER)
 }
 
 /// Reads the fields that a message of this type must have.
 struct Required<'a>(&'a str);
 
 impl Required<'_> {
-    fn value<T>(&self, field: Option<T>, key: &'static str) -> Result<T, DecodeError> {
-        field.ok_or_else(|| DecodeError::Missing { message_type: self.0.to_owned(), key })
+    fn value<T>(&self, field: Option<T>, key: &'static str) -> Result<T, String> {
+        field.ok_or_else(|| format!("a message of type {} needs {key:?}", self.0))
     }
 
-    fn index(&self, field: Option<u64>, key: &'static str) -> Result<Index, DecodeError> {
-        read_index(self.value(field, key)?).ok_or(DecodeError::Number)
+    fn index(&self, field: Option<u64>, key: &'static str) -> Result<Index, String> {
+        read_index(self.value(field, key)?).ok_or_else(too_large)
     }
 
-    fn log_id(&self, field: Option<WireLogId>, key: &'static str) -> Result<LogId, DecodeError> {
-        read_log_id(self.value(field, key)?).ok_or(DecodeError::Number)
+    fn log_id(&self, field: Option<WireLogId>, key: &'static str) -> Result<LogId, String> {
+        read_log_id(self.value(field, key)?).ok_or_else(too_large)
     }
 }

@@ -40,8 +40,9 @@ pub fn serve<M: StorageBackend>(
     let port = arguments.port;
     let mut mailbox = Mailbox::open(port, poll.registry())
         .map_err(|error| io::Error::new(error.kind(), format!("port {port}: {error}")))?;
-    let clock = Clock(Instant::now());
-    let (id, peers, now) = (arguments.id, &arguments.peers, clock.now());
+    let started = Instant::now();
+    let clock = || Time::from_epoch(started.elapsed());
+    let (id, peers, now) = (arguments.id, &arguments.peers, clock());
     let mut replica = match restored {
         Some(restored) => {
             Replica::restore(id, peers, options, restored, rand::random(), now).map_err(io::Error::other)?
@@ -63,13 +64,13 @@ pub fn serve<M: StorageBackend>(
             if let Some(input) = decode_input(bytes, arguments) {
                 // Read the clock after each datagram arrives. The process can be paused at any time, and a timestamp
                 // from before the pause could make an expired lease look valid.
-                replica.receive(clock.now(), input);
+                replica.receive(clock(), input);
             }
         }
         if let Some(number) = storage.newly_durable_write()? {
-            replica.receive(clock.now(), Input::Durable(number));
+            replica.receive(clock(), Input::Durable(number));
         }
-        replica.advance(clock.now());
+        replica.advance(clock());
         for output in replica.outputs() {
             let when_full = match &output {
                 Output::Send { to, peer_message } => {
@@ -100,7 +101,7 @@ pub fn serve<M: StorageBackend>(
         if !mailbox.may_have_more() || mailbox.has_unsent() {
             let wait = match mailbox.may_have_more() {
                 true => Duration::ZERO,
-                false => replica.deadline().since(clock.now()),
+                false => replica.deadline().since(clock()),
             };
             match poll.poll(&mut events, Some(wait)) {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
@@ -109,15 +110,6 @@ pub fn serve<M: StorageBackend>(
             mailbox.note_events(&events);
         }
         mailbox.send_unsent(poll.registry());
-    }
-}
-
-/// The replica's monotonic clock.
-struct Clock(Instant);
-
-impl Clock {
-    fn now(&self) -> Time {
-        Time::from_epoch(self.0.elapsed())
     }
 }
 

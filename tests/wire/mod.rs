@@ -47,7 +47,7 @@ proptest! {
     #[test]
     fn no_json_of_a_similar_shape_makes_decoding_panic(value in message_like_json()) {
         if let Err(error) = decode(value.to_string().as_bytes()) {
-            prop_assert!(error.to_string().len() < 300, "an error fits on a line: {error}");
+            prop_assert!(error.len() < 300, "an error fits on a line: {error}");
         }
     }
 
@@ -220,7 +220,7 @@ fn what_cannot_be_read_is_named() {
         (r#"{"src":"0001","dst":"0002","type":"vote","term":-1,"last":[1,1]}"#, "not a message"),
         (r#"{"src":"0001","dst":"0002","type":"gossip"}"#, r#"unknown type "gossip""#),
     ] {
-        let error = decode(text.as_bytes()).expect_err(text).to_string();
+        let error = decode(text.as_bytes()).expect_err(text);
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
@@ -233,7 +233,7 @@ fn an_attempts_name_has_a_longest_length() {
     };
     assert!(decode(get(MAX_MID_BYTES).as_bytes()).is_ok());
     let error = decode(get(MAX_MID_BYTES + 1).as_bytes()).expect_err("too long");
-    assert!(error.to_string().contains("257 bytes"), "{error}");
+    assert!(error.contains("257 bytes"), "{error}");
 }
 
 #[test]
@@ -391,7 +391,7 @@ fn only_an_object_is_a_message() {
     }
     for text in texts {
         let error = decode(text.as_bytes()).expect_err(&text);
-        assert_eq!(error.to_string(), "not a message: expected a JSON object");
+        assert_eq!(error, "not a message: expected a JSON object");
     }
 }
 
@@ -404,13 +404,13 @@ fn an_error_repeats_little_of_a_long_text() {
                 for value in [json!(long), json!([long]), json!([[1, long]]), json!([["0001", 1, {&long: 1}]])] {
                     let mut wrong = json!(message);
                     wrong[key] = value;
-                    let error = decode(wrong.to_string().as_bytes()).expect_err(key).to_string();
+                    let error = decode(wrong.to_string().as_bytes()).expect_err(key);
                     assert!(error.len() < 300, "{key}: {error}");
                 }
             }
         }
     }
-    let error = decode(PUT.replace("0015", &"a".repeat(60_000)).as_bytes()).expect_err("no ID").to_string();
+    let error = decode(PUT.replace("0015", &"a".repeat(60_000)).as_bytes()).expect_err("no ID");
     assert!(error.contains("a...a") && error.contains("expected four hexadecimal digits"), "{error}");
 }
 

@@ -14,8 +14,7 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
-use std::fmt;
-use std::io::{self, BufRead};
+use std::io::BufRead;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer};
@@ -39,42 +38,17 @@ pub struct History {
     pub operations: Vec<Operation>,
 }
 
-/// The reason why a history could not be read.
-#[derive(Debug)]
-pub enum HistoryError {
-    /// Reading failed, or the input is not a text.
-    Unreadable(io::Error),
-    /// The input is not a valid history.
-    NotAHistory {
-        /// The line number, from 1.
-        line: usize,
-        /// A description of the problem, on one line.
-        what: String,
-    },
-}
-
-impl fmt::Display for HistoryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            HistoryError::Unreadable(error) => write!(f, "{error}"),
-            HistoryError::NotAHistory { line, what } => write!(f, "line {line}: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for HistoryError {}
-
 impl History {
     /// Reads a history line by line.
     ///
     /// # Errors
     ///
-    /// [`HistoryError`] for the first invalid line.
-    pub fn read(from: impl BufRead) -> Result<Self, HistoryError> {
+    /// Why reading has failed, or what is wrong with the first invalid line.
+    pub fn read(from: impl BufRead) -> Result<Self, String> {
         let mut reader = Reader::default();
         let mut lines = Lines::new(from);
-        while let Some((line, text)) = lines.read().map_err(HistoryError::Unreadable)? {
-            reader.line(text).map_err(|what| HistoryError::NotAHistory { line, what: on_one_line(&what) })?;
+        while let Some((line, text)) = lines.read().map_err(|error| error.to_string())? {
+            reader.line(text).map_err(|what| format!("line {line}: {}", on_one_line(&what)))?;
         }
         Ok(reader.finish())
     }
@@ -89,19 +63,12 @@ enum EventName {
     Redirect,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Op {
-    Get,
-    Put,
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Event<'a> {
     time_ns: u64,
     event: EventName,
-    op: Op,
+    op: Kind,
     client: Id,
     #[serde(borrow)]
     mid: Cow<'a, str>,
@@ -155,14 +122,14 @@ impl Reader {
         }
         self.now_ns = event.time_ns;
         let (carries_value, event_name) = match (event.event, event.op) {
-            (EventName::Invoke, Op::Put) => (true, "a put's `invoke`"),
-            (EventName::Ok, Op::Get) => (true, "a get's `ok`"),
-            (EventName::Invoke, Op::Get) => (false, "a get's `invoke`"),
-            (EventName::Ok, Op::Put) => (false, "a put's `ok`"),
+            (EventName::Invoke, Kind::Put) => (true, "a put's `invoke`"),
+            (EventName::Ok, Kind::Get) => (true, "a get's `ok`"),
+            (EventName::Invoke, Kind::Get) => (false, "a get's `invoke`"),
+            (EventName::Ok, Kind::Put) => (false, "a put's `ok`"),
             (EventName::Fail, _) => (false, "a `fail`"),
             (EventName::Redirect, _) => (false, "a `redirect`"),
         };
-        let may_be_null = (event.event, event.op) == (EventName::Ok, Op::Get);
+        let may_be_null = (event.event, event.op) == (EventName::Ok, Kind::Get);
         if event.value == Some(None) && !may_be_null {
             return Err(format!("{event_name} has `value` null"));
         }
@@ -192,7 +159,7 @@ impl Reader {
         self.operations.push(Operation {
             client: event.client,
             request: event.request,
-            kind: event.op.into(),
+            kind: event.op,
             key,
             value,
             invoked_ns: event.time_ns,
@@ -211,7 +178,7 @@ impl Reader {
         }
         let operation = &self.operations[index];
         let differs = [
-            ("op", operation.kind != event.op.into()),
+            ("op", operation.kind != event.op),
             ("client", operation.client != event.client),
             ("request", operation.request != event.request),
             ("key", *operation.key != *event.key),
@@ -254,15 +221,6 @@ impl Reader {
     }
 }
 
-impl From<Op> for Kind {
-    fn from(op: Op) -> Self {
-        match op {
-            Op::Get => Kind::Get,
-            Op::Put => Kind::Put,
-        }
-    }
-}
-
 /// Formats a JSON error with its column. The caller adds the line number.
 fn describe_json_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
@@ -299,7 +257,7 @@ mod tests {
         r#"{"time_ns":10,"event":"ok","op":"get","client":"0018","mid":"B","request":4,"key":"k","value":"v"}"#;
 
     fn read(lines: &[&str]) -> Result<Vec<Operation>, String> {
-        History::read(lines.join("\n").as_bytes()).map(|history| history.operations).map_err(|error| error.to_string())
+        History::read(lines.join("\n").as_bytes()).map(|history| history.operations)
     }
 
     #[track_caller]
@@ -393,7 +351,7 @@ mod tests {
     #[test]
     fn nothing_makes_reading_panic_or_answer_at_length() {
         let invalid = History::read(&b"\xff\n"[..]).expect_err("not UTF-8");
-        assert!(invalid.to_string().starts_with("line 1: "), "{invalid}");
+        assert!(invalid.starts_with("line 1: "), "{invalid}");
         let long = "x".repeat(2 << 20);
         assert_refused(&[&long], "line 1: longer than 1048576 bytes");
         let nasty = INVOKE.replace("put", &"\\u001b[31m".repeat(10_000));

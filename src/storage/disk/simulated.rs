@@ -277,8 +277,9 @@ impl Disk {
     }
 
     /// Counts one disk-modifying operation, and decides whether an injected fault interrupts it. Every such operation
-    /// must call this first. Returns `Err` if a simulated crash has already halted the disk.
-    fn begin_call(&mut self) -> io::Result<Completion> {
+    /// must call this first. Returns `Err` if a simulated crash has already halted the disk. Otherwise, the inner result
+    /// is the operation's outcome: it completes, or fails partway with this error.
+    fn begin_call(&mut self) -> io::Result<io::Result<()>> {
         if self.is_stopped {
             return Err(halted_error());
         }
@@ -286,19 +287,19 @@ impl Disk {
         let calls = Some(self.calls);
         if self.faults.stop_at == calls {
             self.is_stopped = true;
-            return Ok(Completion::Partial(halted_error()));
+            return Ok(Err(halted_error()));
         }
         if self.faults.fail_at == calls {
             let error = io::Error::other("input/output error (simulated)");
-            return Ok(Completion::Partial(error));
+            return Ok(Err(error));
         }
-        Ok(Completion::Full)
+        Ok(Ok(()))
     }
 
     /// Atomically creates, renames or removes a directory entry.
     fn change(&mut self, change: Change) -> io::Result<()> {
         let completion = self.begin_call()?;
-        let is_made = matches!(completion, Completion::Full) || self.rng.random();
+        let is_made = completion.is_ok() || self.rng.random();
         if is_made {
             change.apply(&mut self.names);
             self.changes.push(change);
@@ -311,22 +312,7 @@ impl Disk {
             let kept: BTreeSet<u64> = names.chain(linked).copied().collect();
             self.files.retain(|file, _| kept.contains(file));
         }
-        completion.result()
-    }
-}
-
-/// The outcome of a simulated disk operation: it completes, or fails partway with this error.
-enum Completion {
-    Full,
-    Partial(io::Error),
-}
-
-impl Completion {
-    fn result(self) -> io::Result<()> {
-        match self {
-            Completion::Full => Ok(()),
-            Completion::Partial(error) => Err(error),
-        }
+        completion
     }
 }
 
@@ -381,7 +367,7 @@ impl Files for SimulatedDisk {
         let mut disk = self.disk();
         let mut completion = disk.begin_call()?;
         let mut written = bytes.len();
-        if let Completion::Partial(_) = completion {
+        if completion.is_err() {
             written = disk.rng.random_range(0..=written);
         }
         let offset = usize::try_from(offset).expect("a file fits into memory");
@@ -392,24 +378,24 @@ impl Files for SimulatedDisk {
             if written > room {
                 written = room;
                 let full = "no space left on the disk (simulated)";
-                completion = Completion::Partial(io::Error::new(ErrorKind::StorageFull, full));
+                completion = Err(io::Error::new(ErrorKind::StorageFull, full));
             }
         }
         let it = disk.files.get_mut(&file.0).expect("an open file exists");
         it.write(offset, &bytes[..written]);
-        completion.result()
+        completion
     }
 
     fn set_length(&mut self, file: &mut SimulatedFile, length: u64) -> io::Result<()> {
         let mut disk = self.disk();
         let completion = disk.begin_call()?;
-        let is_made = matches!(completion, Completion::Full) || disk.rng.random();
+        let is_made = completion.is_ok() || disk.rng.random();
         if is_made {
             let length = usize::try_from(length).expect("a file fits into memory");
             let it = disk.files.get_mut(&file.0).expect("an open file exists");
             it.set_length(length);
         }
-        completion.result()
+        completion
     }
 
     fn sync(&mut self, file: &mut SimulatedFile) -> io::Result<()> {
@@ -418,10 +404,10 @@ impl Files for SimulatedDisk {
         let Disk { files, rng, is_stopped, .. } = &mut *disk;
         let it = files.get_mut(&file.0).expect("an open file exists");
         match completion {
-            Completion::Full => it.flush_dirty(it.visible.len(), || true),
+            Ok(()) => it.flush_dirty(it.visible.len(), || true),
             // A simulated crash interrupted the sync. The sectors stay dirty, so a power loss may keep or lose them.
-            Completion::Partial(_) if *is_stopped => {}
-            Completion::Partial(_) => {
+            Err(_) if *is_stopped => {}
+            Err(_) => {
                 // A failed sync saves a random subset of the dirty sectors, but the durable length stays the same. Skip
                 // the sector in which that length ends: only its first part would be saved, but a real disk writes a
                 // sector completely or not at all.
@@ -429,7 +415,7 @@ impl Files for SimulatedDisk {
                 it.flush_dirty(it.durable.len(), || rng.random());
             }
         }
-        completion.result()
+        completion
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -447,10 +433,10 @@ impl Files for SimulatedDisk {
     fn sync_directory(&mut self) -> io::Result<()> {
         let mut disk = self.disk();
         let completion = disk.begin_call()?;
-        if let Completion::Full = completion {
+        if completion.is_ok() {
             disk.changes.clear();
             disk.durable_names = disk.names.clone();
         }
-        completion.result()
+        completion
     }
 }
