@@ -4,7 +4,6 @@
 //! such as object addresses or files.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 
 use super::jobs::{News, RunSettings, run_all};
 use super::plan::Task;
@@ -50,7 +49,7 @@ pub(crate) fn rerun_commands(sweeps: &[Sweep]) -> String {
             // A single seed needs a trailing comma: `--seeds 17` would mean the seeds 0 to 16.
             let comma = if shown.len() == 1 { "," } else { "" };
             let list = shown.join(",") + comma;
-            writeln!(text, "  {} --seeds {list}", sweep.command).expect("writing to a string cannot fail");
+            text += &format!("  {} --seeds {list}\n", sweep.command);
         }
     }
     match text.is_empty() {

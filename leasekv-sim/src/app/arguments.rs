@@ -22,6 +22,22 @@ const MAX_RUNS: u64 = 100_000;
 /// track only a limited number of replicas.
 const MAX_JOBS: u64 = 32;
 
+/// The arguments that only apply to a run, and so conflict with each option under "Without a run".
+const OF_A_RUN: [&str; 12] = [
+    "replica",
+    "silence",
+    "seed",
+    "virtual",
+    "seeds",
+    "runs",
+    "jobs",
+    "directories",
+    "json",
+    "history",
+    "trace",
+    "tests",
+];
+
 /// The usage lines in `--help`, without the program's name.
 const USAGES: [&str; 5] = [
     "[OPTIONS] TEST...",
@@ -251,10 +267,8 @@ pub(crate) struct Options {
         long,
         value_name = "FILE",
         requires = "report",
-        conflicts_with_all = [
-            "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
-            "junit", "history", "trace", "check", "merge", "tests"
-        ],
+        conflicts_with_all = OF_A_RUN,
+        conflicts_with_all = ["baseline", "gradescope", "junit", "check", "merge"],
         help_heading = "Without a run"
     )]
     pub(super) from: Option<PathBuf>,
@@ -264,10 +278,8 @@ pub(crate) struct Options {
     #[arg(
         long,
         value_name = "FILE",
-        conflicts_with_all = [
-            "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
-            "junit", "history", "trace", "report", "merge", "tests"
-        ],
+        conflicts_with_all = OF_A_RUN,
+        conflicts_with_all = ["baseline", "gradescope", "junit", "report", "merge"],
         help_heading = "Without a run"
     )]
     pub(super) check: Option<PathBuf>,
@@ -277,10 +289,8 @@ pub(crate) struct Options {
     #[arg(
         long,
         value_name = "DIRECTORY",
-        conflicts_with_all = [
-            "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
-            "junit", "history", "trace", "report", "check", "from", "merge", "tests"
-        ],
+        conflicts_with_all = OF_A_RUN,
+        conflicts_with_all = ["baseline", "gradescope", "junit", "report", "check", "from", "merge"],
         help_heading = "Without a run"
     )]
     pub(super) disk: Option<PathBuf>,
@@ -291,9 +301,7 @@ pub(crate) struct Options {
         long,
         value_name = "FILE",
         num_args = 1..,
-        conflicts_with_all = [
-            "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "json", "history", "trace", "tests"
-        ],
+        conflicts_with_all = OF_A_RUN,
         help_heading = "Without a run"
     )]
     pub(super) merge: Vec<PathBuf>,

@@ -13,10 +13,11 @@ use std::{thread, vec};
 use super::output_files::Written;
 use super::plan::{ReplicaMode, Task};
 use crate::drivers::python::run::Look;
-use crate::drivers::real::processes::{self, RunContext, RunError};
+use crate::drivers::real::processes::{self, RunContext};
 use crate::drivers::{python, virtual_time};
 use crate::page::Code;
 use crate::record::history;
+use crate::show::progress::ProgressState;
 use crate::show::terminal::Terminal;
 use crate::trace::compile::{Invocation, compile};
 use crate::trace::{self, Trace};
@@ -120,8 +121,7 @@ pub(super) fn run_all(
         let (mut next, mut done) = (0, 0);
         loop {
             if counts_runs {
-                let terminal = &mut *context.terminal;
-                terminal.progress_of_runs(done, total, settings.at_a_time);
+                context.terminal.progress(ProgressState::Runs { done, total, at_a_time: settings.at_a_time });
             }
             match receiver.recv_timeout(PROGRESS_EVERY) {
                 Ok((_, Err(error))) => result = result.and(Err(error)),
@@ -206,11 +206,7 @@ fn run_one(
                 other_runs: settings.at_a_time - 1,
                 start_lock,
             };
-            let run = processes::run(&spec, context);
-            let (report, recording) = run.map_err(|error| match error {
-                RunError::Program(_) => format!("replica {}: {error}", program.display()),
-                RunError::System(_) => error.to_string(),
-            })?;
+            let (report, recording) = processes::run(&spec, context)?;
             written.note("the replicas' directories", Ok(directories));
             (report, recording, None)
         }

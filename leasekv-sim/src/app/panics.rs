@@ -19,16 +19,10 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     INSTALL_HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let is_caught = SAID.with_borrow_mut(|message| {
-                let is_caught = message.is_some();
-                if is_caught {
-                    *message = Some(panic.to_string());
-                }
-                is_caught
+            SAID.with_borrow_mut(|message| match message {
+                Some(message) => *message = panic.to_string(),
+                None => before(panic),
             });
-            if !is_caught {
-                before(panic);
-            }
         }));
     });
     SAID.set(Some(String::new()));

@@ -21,7 +21,7 @@ use crate::drivers::real::watchdog::Watchdog;
 use crate::show::paint::Paint;
 use crate::show::reasons::Told;
 use crate::show::repeats::Repeats;
-use crate::show::terminal::Terminal;
+use crate::show::terminal::{self, Terminal};
 use crate::show::{output, strip, summary, table, why};
 use crate::trace::{results, without_source};
 use crate::verdict::causes::Diagnosis;
@@ -100,8 +100,8 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     let started = Instant::now();
     let total = plan.tasks.len();
     let is_python = matches!(plan.replicas, ReplicaMode::Python(..));
+    let paint = context.terminal.paint();
     if plan.is_suite || plan.is_repeated {
-        let paint = context.terminal.paint();
         context.terminal.text(plan.heading(paint));
     }
     let settings = RunSettings {
@@ -113,12 +113,12 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         directories: plan.directories.as_deref(),
     };
     let mut collector = ResultCollector {
-        paint: context.terminal.paint(),
+        paint,
         is_suite: plan.is_suite,
         is_repeated: plan.is_repeated,
         shows_output: plan.show_output,
         caveat: plan.outputs.caveat,
-        headings: headings(&plan),
+        headings: headings(&plan, paint),
         way: RunMode {
             is_virtual: !matches!(plan.replicas, ReplicaMode::Processes(_)),
             jobs: if is_python { 1 } else { settings.at_a_time },
@@ -153,7 +153,6 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         News::Finished(run) => collector.record(*run, terminal),
     })?;
     let ResultCollector {
-        paint,
         json,
         worst_runs,
         mut failed,
@@ -170,7 +169,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     }
     let signal = context.signals.stop_signal();
     if plan.is_suite && !plan.is_repeated {
-        let columns = context.terminal.columns();
+        let columns = terminal::columns();
         let table = table::table(&reports, total, paint, columns);
         context.terminal.text(format!("\n{}{table}{}", repeats.summary(), plan.outputs.caveat));
         // In a terminal, the table has pushed the explanations off the screen.
@@ -224,29 +223,21 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
 
 /// Returns the heading, if any, to print above each planned run. A single test gets its own heading, and the test suite
 /// gets one per group of tests. There are no headings if tests are repeated.
-fn headings(plan: &Plan) -> Vec<Option<Heading>> {
+fn headings(plan: &Plan, paint: Paint) -> Vec<Option<String>> {
     let mut last_group = "";
     let heading = |task: &Task| match task.test.map_or("Other", |test| test.group) {
         _ if plan.is_repeated => None,
         group if group == last_group => None,
         group if plan.is_suite => {
             last_group = group;
-            Some(Heading::Group(group))
+            Some(output::group(group, paint))
         }
-        _ => Some(Heading::Single {
-            display_name: task.display_name.clone(),
-            program: plan.replicas.description(),
-            seed: task.seed,
-            purpose: output::purpose(&task.config),
-        }),
+        _ => {
+            let heading = output::heading(&task.display_name, &plan.replicas.description(), Some(task.seed), paint);
+            Some(heading + &output::purpose(&task.config))
+        }
     };
     plan.tasks.iter().map(heading).collect()
-}
-
-/// A heading above a run.
-enum Heading {
-    Group(&'static str),
-    Single { display_name: String, program: String, seed: u64, purpose: String },
 }
 
 /// Collects the results of the runs, and shows them.
@@ -259,7 +250,7 @@ struct ResultCollector<'p> {
     /// A line to print below the verdict of a single run.
     caveat: &'static str,
     /// The heading to print above each run. `None` if the run has no heading, or if it is already printed.
-    headings: Vec<Option<Heading>>,
+    headings: Vec<Option<String>>,
     way: RunMode,
     replicas: &'p ReplicaMode,
     json: Option<IncrementalFile>,
@@ -287,14 +278,8 @@ struct ResultCollector<'p> {
 impl ResultCollector<'_> {
     /// Prints the next run's heading, if that run has one.
     fn print_next_heading(&mut self, terminal: &mut Terminal) {
-        let next = self.headings.get_mut(self.complete);
-        match next.and_then(Option::take) {
-            None => {}
-            Some(Heading::Group(name)) => terminal.text(output::group(name, self.paint)),
-            Some(Heading::Single { display_name, program, seed, purpose }) => {
-                terminal.text(output::heading(&display_name, &program, Some(seed), self.paint));
-                terminal.text(purpose);
-            }
+        if let Some(heading) = self.headings.get_mut(self.complete).and_then(Option::take) {
+            terminal.text(heading);
         }
     }
 
@@ -373,7 +358,7 @@ impl ResultCollector<'_> {
         }
         match finished.aborted {
             Some(why) if self.is_suite => terminal.text(output::aborted_line(report, why, paint)),
-            Some(why) => terminal.text(output::aborted_with_chart(report, why, &self.chart(report, terminal), paint)),
+            Some(why) => terminal.text(output::aborted_with_chart(report, why, &self.chart(report), paint)),
             None if self.told.is_some() => {}
             None => {
                 self.show_verdict((report, causes), finished.task.test.map(|it| it.description), Told::All, terminal)
@@ -407,7 +392,7 @@ impl ResultCollector<'_> {
             let run = if is_known { (report, &[][..]) } else { run };
             return terminal.text(output::line_of_test(&description, run, told, paint));
         }
-        let mut end = [output::verdict(run, paint), self.chart(report, terminal)];
+        let mut end = [output::verdict(run, paint), self.chart(report)];
         // A failed run ends with what matters.
         if report.main_cause().is_some() {
             end.reverse();
@@ -416,12 +401,12 @@ impl ResultCollector<'_> {
     }
 
     /// The caveat and the chart of a single run.
-    fn chart(&self, report: &Report, terminal: &Terminal) -> String {
+    fn chart(&self, report: &Report) -> String {
         if self.is_suite || self.is_repeated {
             return String::new();
         }
         let style =
-            strip::ChartStyle { columns: terminal.columns(), unicode: strip::supports_unicode(), paint: self.paint };
+            strip::ChartStyle { columns: terminal::columns(), unicode: strip::supports_unicode(), paint: self.paint };
         format!("{}{}", self.caveat, strip::chart(report, style))
     }
 }

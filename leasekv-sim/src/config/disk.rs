@@ -14,12 +14,9 @@ pub(crate) const DEFAULT_DISK_FAULTS: DiskFaults =
 
 /// Reads the disk faults from the config file. Returns `None` if the file has no such section.
 pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, String> {
-    let Some(value) = top.map.get(KEY) else {
+    let allowed = "an object with any of \"slow\", \"stuck\", \"fail\", \"full\" and \"flip\"";
+    let Some(map) = top.optional(KEY, allowed, Value::as_object)? else {
         return Ok(None);
-    };
-    let Value::Object(map) = value else {
-        let allowed = "an object with any of \"slow\", \"stuck\", \"fail\", \"full\" and \"flip\"";
-        return Err(top.invalid_value(KEY, value, allowed));
     };
     let section = Section { file: top.file, path: "disk.", map };
     section.deny_unknown_keys(&["slow", "stuck", "fail", "full", "flip"])?;

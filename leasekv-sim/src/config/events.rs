@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::section::{MAX_SECONDS, Section};
+use super::section::Section;
 use crate::fault::{KillMode, PlannedFault, Sides, Who};
 use crate::protocol::roster::Roster;
 use leasekv::id::Id;
@@ -40,26 +40,21 @@ impl PlannedEvent {
 
 /// Reads the events of a config, and sorts them by time.
 pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent>, String> {
-    let Some(value) = top.map.get("events") else {
-        return Ok(Vec::new());
-    };
-    let Some(list) = value.as_array().filter(|list| list.len() <= MAX_EVENTS) else {
-        let allowed = format!("a list of at most {MAX_EVENTS} events {{\"type\", \"time\"}}");
-        return Err(top.invalid_value("events", value, &allowed));
-    };
-    let mut events = Vec::with_capacity(list.len());
-    for (index, value) in list.iter().enumerate() {
+    let allowed = format!("a list of at most {MAX_EVENTS} events {{\"type\", \"time\"}}");
+    let list = top.optional("events", &allowed, |value| value.as_array().filter(|list| list.len() <= MAX_EVENTS))?;
+    let mut events = Vec::new();
+    for (index, value) in list.into_iter().flatten().enumerate() {
         let key = format!("events[{index}]");
         let Value::Object(map) = value else {
             return Err(top.invalid_value(&key, value, "an event {\"type\", \"time\"}"));
         };
         let path = format!("{key}.");
         let event = Section { file: top.file, path: &path, map };
-        let type_name = event.required("type", TYPES)?;
+        let type_name = event.required("type", TYPES, Some)?;
         let kind = kind(&event, type_name, roster)?;
         let duration = match kind {
-            PlannedFault::Kill { how, .. } if how != KillMode::Forever => Some(seconds(&event, "down")?),
-            PlannedFault::Pause { .. } if map.contains_key("duration") => Some(seconds(&event, "duration")?),
+            PlannedFault::Kill { how, .. } if how != KillMode::Forever => Some(event.seconds("down", None, 0.0)?),
+            PlannedFault::Pause { .. } if map.contains_key("duration") => Some(event.seconds("duration", None, 0.0)?),
             _ => None,
         };
         let time = event.number("time", None, 0.0, LATEST_EVENT, "seconds")?;
@@ -93,8 +88,7 @@ fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<Planne
             event.deny_unknown_keys(&["type", "time", "from", "to"])?;
             let (from, to) = (who(event, "from", roster)?, who(event, "to", roster)?);
             if from == to && from != Who::Random {
-                let value = event.required("to", "")?;
-                return Err(event.invalid_value("to", value, "a replica other than `from`"));
+                return Err(event.invalid_value("to", &event.map["to"], "a replica other than `from`"));
             }
             Ok(PlannedFault::Cut { cut: (from, to) })
         }
@@ -120,27 +114,16 @@ fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<Planne
         }
         Some("resume") => {
             event.deny_unknown_keys(&["type", "time", "replica"])?;
-            let allowed = ids(roster);
-            let one = event
-                .map
-                .get("replica")
-                .map(|value| replica(value, roster).ok_or_else(|| event.invalid_value("replica", value, &allowed)));
-            let replica = one.transpose()?.map_or(Who::All, Who::Replica);
-            Ok(PlannedFault::Resume { replica })
+            let one = event.optional("replica", &ids(roster), |value| replica(value, roster))?;
+            Ok(PlannedFault::Resume { replica: one.map_or(Who::All, Who::Replica) })
         }
         _ => Err(event.invalid_value("type", type_name, TYPES)),
     }
 }
 
-fn seconds(event: &Section<'_>, key: &str) -> Result<Duration, String> {
-    let seconds = event.number(key, None, 0.0, MAX_SECONDS, "seconds")?;
-    Ok(Duration::from_secs_f64(seconds))
-}
-
 fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, String> {
     let allowed = format!("a list of lists of replicas, each named at most once ({})", ids(roster));
-    let value = event.required("sides", &allowed)?;
-    let read = || -> Option<Vec<Vec<usize>>> {
+    event.required("sides", &allowed, |value| {
         let mut named = vec![false; roster.replicas()];
         let mut sides = Vec::new();
         for list in value.as_array()? {
@@ -155,19 +138,16 @@ fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, String>
             sides.push(side);
         }
         Some(sides).filter(|sides| sides.len() <= roster.replicas())
-    };
-    read().ok_or_else(|| event.invalid_value("sides", value, &allowed))
+    })
 }
 
 fn who(event: &Section<'_>, key: &str, roster: Roster) -> Result<Who, String> {
     let allowed = format!("\"leader\", \"random\" or {}", ids(roster));
-    let value = event.required(key, &allowed)?;
-    match value.as_str() {
+    event.required(key, &allowed, |value| match value.as_str() {
         Some("leader") => Some(Who::Leader),
         Some("random") => Some(Who::Random),
         _ => replica(value, roster).map(Who::Replica),
-    }
-    .ok_or_else(|| event.invalid_value(key, value, &allowed))
+    })
 }
 
 fn replica(value: &Value, roster: Roster) -> Option<usize> {

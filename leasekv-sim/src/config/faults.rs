@@ -88,16 +88,13 @@ pub(super) fn read(top: &Section<'_>) -> Result<Faults, String> {
 }
 
 fn latency(top: &Section<'_>) -> Result<Latency, String> {
-    let Some(value) = top.map.get("latency") else {
+    let allowed = "an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\", \"max_ms\"}";
+    let Some(map) = top.optional("latency", allowed, Value::as_object)? else {
         return Ok(Latency::None);
-    };
-    let Value::Object(map) = value else {
-        let allowed = "an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\", \"max_ms\"}";
-        return Err(top.invalid_value("latency", value, allowed));
     };
     let section = Section { file: top.file, path: "latency.", map };
     let allowed = "\"uniform\" or \"exponential\"";
-    let named = section.required("type", allowed)?;
+    let named = section.required("type", allowed, Some)?;
     match named.as_str() {
         Some("uniform") => {
             section.deny_unknown_keys(&["type", "min_ms", "max_ms"])?;

@@ -211,18 +211,10 @@ impl Config {
 }
 
 fn purpose(top: &Section<'_>) -> Result<Option<String>, String> {
-    let Some(value) = top.map.get("purpose") else {
-        return Ok(None);
-    };
-    value
-        .as_str()
-        .filter(|text| text.chars().count() <= MAX_PURPOSE_CHARACTERS)
-        .filter(|text| !text.chars().any(char::is_control))
-        .map(|text| Some(text.to_owned()))
-        .ok_or_else(|| {
-            let allowed = format!("one line of at most {MAX_PURPOSE_CHARACTERS} characters");
-            top.invalid_value("purpose", value, &allowed)
-        })
+    let allowed = format!("one line of at most {MAX_PURPOSE_CHARACTERS} characters");
+    let is_short_line =
+        |text: &&str| text.chars().count() <= MAX_PURPOSE_CHARACTERS && !text.contains(char::is_control);
+    top.optional("purpose", &allowed, |value| value.as_str().filter(is_short_line).map(str::to_owned))
 }
 
 fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], String> {
@@ -231,12 +223,11 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], String> {
     section.deny_unknown_keys(&Metric::ALL.map(Metric::name))?;
     let mut benchmarks = [[0.0; 3]; 4];
     for (metric, thresholds) in Metric::ALL.into_iter().zip(&mut benchmarks) {
-        let value = section.required(metric.name(), ALLOWED)?;
-        let numbers: Option<Vec<f64>> = value.as_array().and_then(|list| list.iter().map(as_number).collect());
-        *thresholds = numbers
-            .and_then(|numbers| <[f64; 3]>::try_from(numbers).ok())
-            .filter(|[bonus, full, partial]| 0.0 <= *bonus && bonus <= full && full <= partial)
-            .ok_or_else(|| section.invalid_value(metric.name(), value, ALLOWED))?;
+        *thresholds = section.required(metric.name(), ALLOWED, |value| {
+            let numbers: Vec<f64> = value.as_array()?.iter().map(as_number).collect::<Option<_>>()?;
+            let [bonus, full, partial] = numbers.try_into().ok()?;
+            (0.0 <= bonus && bonus <= full && full <= partial).then_some([bonus, full, partial])
+        })?;
     }
     Ok(benchmarks)
 }
@@ -244,15 +235,12 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], String> {
 /// Reads the seed, which can be any integer. A negative seed is cast to `u64`. A seed that does not fit into 64 bits is
 /// read as an `f64`, and its bit pattern is used.
 fn seed(top: &Section<'_>) -> Result<Option<u64>, String> {
-    let Some(value) = top.map.get("seed") else {
-        return Ok(None);
-    };
-    value
-        .as_u64()
-        .or_else(|| value.as_i64().map(i64::cast_unsigned))
-        .or_else(|| value.as_f64().filter(|n| n.abs() >= 9e18).map(f64::to_bits))
-        .map(Some)
-        .ok_or_else(|| top.invalid_value("seed", value, "a whole number"))
+    top.optional("seed", "a whole number", |value| {
+        value
+            .as_u64()
+            .or_else(|| value.as_i64().map(i64::cast_unsigned))
+            .or_else(|| value.as_f64().filter(|n| n.abs() >= 9e18).map(f64::to_bits))
+    })
 }
 
 #[cfg(test)]

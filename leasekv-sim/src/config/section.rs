@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// An error message shows at most this many characters of an invalid value.
 const QUOTED_CHARACTERS: usize = 60;
 /// The longest duration that a config may set, such as its `lifetime` or the length of a pause.
-pub(super) const MAX_SECONDS: f64 = 86_400.0;
+const MAX_SECONDS: f64 = 86_400.0;
 
 /// A JSON object in a config file. The file name and the key path are kept for error messages.
 pub(super) struct Section<'a> {
@@ -26,9 +26,29 @@ impl<'a> Section<'a> {
         format!("{file}: {path}{key} = {}: {allowed}", quoted(value))
     }
 
-    pub(super) fn required(&self, key: &str, allowed: &str) -> Result<&'a Value, String> {
-        let Section { file, path, .. } = self;
-        self.map.get(key).ok_or_else(|| format!("{file}: {path}{key} is missing: {allowed}"))
+    /// Converts the value of `key` with `parse`, which returns `None` for an invalid value. `allowed` describes the
+    /// valid values, for the error. The result is `None` if the key is absent.
+    pub(super) fn optional<T>(
+        &self,
+        key: &str,
+        allowed: &str,
+        parse: impl FnOnce(&'a Value) -> Option<T>,
+    ) -> Result<Option<T>, String> {
+        self.map.get(key).map(|value| parse(value).ok_or_else(|| self.invalid_value(key, value, allowed))).transpose()
+    }
+
+    /// Like [`optional`](Self::optional), but an absent key is an error.
+    pub(super) fn required<T>(
+        &self,
+        key: &str,
+        allowed: &str,
+        parse: impl FnOnce(&'a Value) -> Option<T>,
+    ) -> Result<T, String> {
+        self.optional(key, allowed, parse)?.ok_or_else(|| self.missing(key, allowed))
+    }
+
+    fn missing(&self, key: &str, allowed: &str) -> String {
+        format!("{}: {}{key} is missing: {allowed}", self.file, self.path)
     }
 
     pub(super) fn deny_unknown_keys(&self, known: &[&str]) -> Result<(), String> {
@@ -43,10 +63,7 @@ impl<'a> Section<'a> {
     }
 
     pub(super) fn section(&self, key: &str, path: &'a str) -> Result<Section<'a>, String> {
-        match self.required(key, "an object")? {
-            Value::Object(map) => Ok(Section { file: self.file, path, map }),
-            other => Err(self.invalid_value(key, other, "an object")),
-        }
+        Ok(Section { file: self.file, path, map: self.required(key, "an object", Value::as_object)? })
     }
 
     pub(super) fn number(
@@ -59,13 +76,8 @@ impl<'a> Section<'a> {
     ) -> Result<f64, String> {
         let gap = if unit.is_empty() { "" } else { " " };
         let allowed = format!("a number from {min} to {max}{gap}{unit}");
-        let value = match (self.map.get(key), default) {
-            (None, Some(default)) => return Ok(default),
-            _ => self.required(key, &allowed)?,
-        };
-        as_number(value)
-            .filter(|number| (min..=max).contains(number))
-            .ok_or_else(|| self.invalid_value(key, value, &allowed))
+        let number = self.optional(key, &allowed, |value| as_number(value).filter(|it| (min..=max).contains(it)))?;
+        number.or(default).ok_or_else(|| self.missing(key, &allowed))
     }
 
     pub(super) fn seconds(&self, key: &str, default: Option<f64>, min: f64) -> Result<Duration, String> {
@@ -77,22 +89,15 @@ impl<'a> Section<'a> {
     }
 
     pub(super) fn flag(&self, key: &str) -> Result<bool, String> {
-        let Some(value) = self.map.get(key) else {
-            return Ok(false);
-        };
-        value.as_bool().ok_or_else(|| self.invalid_value(key, value, "true or false"))
+        Ok(self.optional(key, "true or false", Value::as_bool)?.unwrap_or(false))
     }
 
     pub(super) fn integer(&self, key: &str, default: Option<u64>, min: u64, max: u64) -> Result<u64, String> {
         let allowed = format!("a whole number from {min} to {max}");
-        let value = match (self.map.get(key), default) {
-            (None, Some(default)) => return Ok(default),
-            _ => self.required(key, &allowed)?,
-        };
         // The course's program also reads `5.0`.
-        let whole =
-            as_number(value).filter(|number| *number >= 0.0 && number.fract() == 0.0).map(|number| number as u64);
-        whole.filter(|number| (min..=max).contains(number)).ok_or_else(|| self.invalid_value(key, value, &allowed))
+        let whole = |value| as_number(value).filter(|it| *it >= 0.0 && it.fract() == 0.0).map(|it| it as u64);
+        let number = self.optional(key, &allowed, |value| whole(value).filter(|it| (min..=max).contains(it)))?;
+        number.or(default).ok_or_else(|| self.missing(key, &allowed))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Formats test results as JUnit XML, for CI systems.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::points::Points;
@@ -33,8 +32,7 @@ pub(crate) fn xml(sweeps: &[Sweep], took: Duration) -> String {
             None => format!("<system-out>{details}</system-out>"),
             Some(why) => format!("<failure message=\"{why}\">{details}</failure>"),
         };
-        writeln!(text, "<testcase classname=\"leasekv\" name=\"{name}\">{result}</testcase>")
-            .expect("writing to a string cannot fail");
+        text += &format!("<testcase classname=\"leasekv\" name=\"{name}\">{result}</testcase>\n");
     }
     text + "</testsuite>\n</testsuites>\n"
 }

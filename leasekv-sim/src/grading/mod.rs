@@ -14,8 +14,6 @@ pub(crate) mod gradescope;
 pub(crate) mod junit;
 pub(crate) mod points;
 
-use std::fmt::Write as _;
-
 use crate::config::Metric;
 use crate::verdict::causes::plural;
 use crate::verdict::samples::{Sample, Sweep};
@@ -94,16 +92,13 @@ fn description(sweep: &Sweep) -> String {
         let seeds: Vec<String> = seeds.map(|sample| sample.seed.to_string()).collect();
         let (runs, seeds) = (plural(excused as u64, "run"), seeds.join(", "));
         let more = if excused > MAX_DESCRIBED { ", ..." } else { "" };
-        writeln!(text, "{runs} excused (seed {seeds}{more}): {EXCUSED}. This costs no points.")
-            .expect("writing to a string cannot fail");
+        text += &format!("{runs} excused (seed {seeds}{more}): {EXCUSED}. This costs no points.\n");
     }
     if let Some((seed, why)) = sweep.skipped_faults().next() {
         let runs = plural(sweep.skipped_faults().count() as u64, "run");
-        writeln!(
-            text,
-            "A fault was skipped in {runs}, and so was not tested. This costs no points.\nSeed {seed}: {why}"
-        )
-        .expect("writing to a string cannot fail");
+        text += &format!(
+            "A fault was skipped in {runs}, and so was not tested. This costs no points.\nSeed {seed}: {why}\n"
+        );
     }
     let failed = sweep.samples.iter().filter(|sample| !is_good(sample));
     for sample in failed.take(MAX_DESCRIBED) {
@@ -111,12 +106,11 @@ fn description(sweep: &Sweep) -> String {
         let mark = if sample.incomplete { " (incomplete)" } else { "" };
         let flaws = Flaw::ALL.into_iter().filter_map(|flaw| flaw.of(sample)).filter(|flaw| *flaw != why);
         let also: String = flaws.map(|flaw| format!("Also: {flaw}\n")).collect();
-        write!(text, "\nSeed {seed}{mark}: {why}\n{also}Repeat it: {command} --seed {seed}\n")
-            .expect("writing to a string cannot fail");
+        text += &format!("\nSeed {seed}{mark}: {why}\n{also}Repeat it: {command} --seed {seed}\n");
     }
     if all - good > MAX_DESCRIBED {
         let more = all - good - MAX_DESCRIBED;
-        writeln!(text, "\nand {}", plural(more as u64, "more failed run")).expect("writing to a string cannot fail");
+        text += &format!("\nand {}\n", plural(more as u64, "more failed run"));
     }
     if good == all {
         text += &metrics(sweep);
@@ -159,7 +153,7 @@ fn metrics(sweep: &Sweep) -> String {
             Metric::MedianLatency => format!("{:.3} ms", value * 1e3),
             _ => value.to_string(),
         };
-        writeln!(text, "{}: {shown} ({tier})", metric.name()).expect("writing to a string cannot fail");
+        text += &format!("{}: {shown} ({tier})\n", metric.name());
     }
     text
 }

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::rc::Rc;
 
 use serde::Serialize;
 use serde::de::{self, Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -35,7 +36,7 @@ pub(crate) enum DecodeError {
 /// # Errors
 ///
 /// If the datagram is not a JSON object with a well-formed header (`src`, `dst`, `leader` and `type`).
-pub(crate) fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, DecodeError> {
+pub(crate) fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, Rc<[u8]>>, DecodeError> {
     if bytes.is_empty() {
         return Err(DecodeError::Unreadable("empty".to_owned()));
     }
@@ -46,7 +47,7 @@ pub(crate) fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a
     decode_text(text, roster).map_err(DecodeError::Malformed)
 }
 
-fn decode_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, String> {
+fn decode_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, Rc<[u8]>>, String> {
     let raw = match serde_json::from_str::<Raw<'a>>(text) {
         Ok(raw) => raw,
         Err(error) => {
@@ -70,8 +71,8 @@ fn decode_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u
         Body::Hello
     } else {
         match roster.party(dst) {
-            Party::Replica(index) => Body::Unicast(index, text.as_bytes()),
-            Party::Broadcast => Body::Broadcast(text.as_bytes()),
+            Party::Replica(index) => Body::Unicast(index, text.as_bytes().into()),
+            Party::Broadcast => Body::Broadcast(text.as_bytes().into()),
             Party::Client(client) => match answer(client, &kind, raw.mid, raw.value, text) {
                 Ok(answer) => Body::Answer(answer),
                 Err(why) => Body::Invalid(why),

@@ -373,31 +373,25 @@ pub(crate) fn request_latency(latencies: &[Duration]) -> String {
 /// next acknowledged put.
 pub(crate) fn outages(report: &Report) -> String {
     let outages = &report.counters.outages;
-    match outages.is_empty() {
-        true => "none".to_owned(),
-        false => {
-            // Outages from which the cluster never recovered come last in the list.
-            let ended = outages.len() - report.observed.unended_outages.len().min(outages.len());
-            let texts = outages.iter().enumerate().map(|(position, time)| {
-                let time = milliseconds(Some(*time));
-                match position < ended {
-                    true => time,
-                    false => format!("no end ({time} to the end of the run)"),
-                }
-            });
-            texts.collect::<Vec<_>>().join(", ")
+    // Outages from which the cluster never recovered come last in the list.
+    let ended = outages.len() - report.observed.unended_outages.len().min(outages.len());
+    let texts = outages.iter().enumerate().map(|(position, time)| {
+        let time = milliseconds(Some(*time));
+        match position < ended {
+            true => time,
+            false => format!("no end ({time} to the end of the run)"),
         }
-    }
+    });
+    list_or_none(texts)
+}
+
+fn list_or_none(items: impl Iterator<Item = String>) -> String {
+    items.reduce(|list, item| list + ", " + &item).unwrap_or_else(|| "none".to_owned())
 }
 
 /// Formats how many requests the simulator sent at once. For example, `5 with 2` means five bursts of two requests.
 fn bursts(counters: &Counters) -> String {
-    let texts: Vec<String> =
-        (counters.bursts.iter()).map(|(requests, turns)| format!("{turns} with {requests}")).collect();
-    match texts.is_empty() {
-        true => "none".to_owned(),
-        false => texts.join(", "),
-    }
+    list_or_none(counters.bursts.iter().map(|(requests, turns)| format!("{turns} with {requests}")))
 }
 
 /// Describes how an overloaded host delayed the run. Returns `None` if it did not.
@@ -427,11 +421,7 @@ fn late(lateness: &HostDelays) -> Option<String> {
 fn by_type(report: &Report) -> String {
     let mut types: Vec<_> = report.counters.messages_by_type.iter().collect();
     types.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    let texts: Vec<String> = types.into_iter().map(|(name, count)| format!("{} {count}", printable(name))).collect();
-    match texts.is_empty() {
-        true => "none".to_owned(),
-        false => texts.join(", "),
-    }
+    list_or_none(types.into_iter().map(|(name, count)| format!("{} {count}", printable(name))))
 }
 
 fn write_errors(

@@ -34,11 +34,7 @@ pub(crate) struct Progress(ProgressBar);
 impl Progress {
     /// Creates a bar without drawing it yet.
     pub(crate) fn new() -> Self {
-        let target = ProgressDrawTarget::stderr_with_hz(DRAWN_PER_SECOND);
-        let style = ProgressStyle::with_template("{prefix} [{bar:8.cyan}] {wide_msg}")
-            .map(|style| style.progress_chars("=> "))
-            .unwrap_or_else(|_| ProgressStyle::default_bar());
-        Progress(ProgressBar::with_draw_target(Some(1), target).with_style(style))
+        Progress(new_bar("{prefix} [{bar:8.cyan}] {wide_msg}", 1))
     }
 
     pub(crate) fn show(&self, state: &ProgressState) {
@@ -136,10 +132,12 @@ fn describe(status: &Status) -> String {
 /// Creates a progress bar for a batch of runs, showing runs per second and the time left. The bar is hidden unless
 /// stderr is a terminal.
 pub(crate) fn of_sweeps(runs: u64) -> ProgressBar {
-    let target = ProgressDrawTarget::stderr_with_hz(DRAWN_PER_SECOND);
-    let style = ProgressStyle::with_template("{prefix} [{bar:24.cyan}] {pos}/{len} runs, {per_sec}, {eta} left")
-        .map_or_else(|_| ProgressStyle::default_bar(), |style| style.progress_chars("=> "));
-    ProgressBar::with_draw_target(Some(runs), target).with_style(style)
+    new_bar("{prefix} [{bar:24.cyan}] {pos}/{len} runs, {per_sec}, {eta} left", runs)
+}
+
+fn new_bar(template: &str, length: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("the template is valid").progress_chars("=> ");
+    ProgressBar::with_draw_target(Some(length), ProgressDrawTarget::stderr_with_hz(DRAWN_PER_SECOND)).with_style(style)
 }
 
 #[cfg(test)]

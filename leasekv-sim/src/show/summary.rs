@@ -1,7 +1,6 @@
 //! Formats the results of a batch of runs as text, with one table per metric. If a run had a violation, the text
 //! includes a command to reproduce it.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
@@ -177,22 +176,18 @@ pub(crate) fn failures(sweep: &Sweep) -> String {
     let mut text = String::new();
     let violations = sweep.violations().count();
     for (seed, what) in sweep.violations().take(MAX_LISTED) {
-        writeln!(text, "VIOLATION {what}\n  {command} --seed {seed} --report report.html")
-            .expect("writing to a string cannot fail");
+        text += &format!("VIOLATION {what}\n  {command} --seed {seed} --report report.html\n");
     }
     if violations > MAX_LISTED {
-        writeln!(text, "... and {}", plural((violations - MAX_LISTED) as u64, "more violation"))
-            .expect("writing to a string cannot fail");
+        text += &format!("... and {}\n", plural((violations - MAX_LISTED) as u64, "more violation"));
     }
     let failed = sweep.samples.iter().filter(|sample| sample.violation.is_none() && sample.has_failed());
     for sample in failed.clone().take(MAX_FAILED) {
-        writeln!(text, "failed    {}\n  {command} --seed {} --report report.html", sample.why(), sample.seed)
-            .expect("writing to a string cannot fail");
+        text += &format!("failed    {}\n  {command} --seed {} --report report.html\n", sample.why(), sample.seed);
     }
     let failed = failed.count();
     if failed > MAX_FAILED {
-        writeln!(text, "... and {}", plural((failed - MAX_FAILED) as u64, "more failed run"))
-            .expect("writing to a string cannot fail");
+        text += &format!("... and {}\n", plural((failed - MAX_FAILED) as u64, "more failed run"));
     }
     text
 }

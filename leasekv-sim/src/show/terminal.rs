@@ -11,7 +11,6 @@ use std::thread::JoinHandle;
 use super::paint::Paint;
 use super::progress::{Progress, ProgressLog, ProgressState};
 use super::wrap::fitted;
-use crate::record::status::Status;
 
 /// The capacity of the writer thread's queue, in lines. When it is full, the threads that forward the replicas' output
 /// block.
@@ -97,12 +96,7 @@ impl Terminal {
     }
 
     pub(crate) fn paint(&self) -> Paint {
-        Paint::new(self.colour).within(self.columns())
-    }
-
-    /// Returns the width of the terminal, if stdout is one.
-    pub(crate) fn columns(&self) -> Option<u16> {
-        columns()
+        Paint::new(self.colour).within(columns())
     }
 
     /// Whether there is a progress bar that must be updated.
@@ -139,7 +133,7 @@ impl Terminal {
     /// Writes a line without ever blocking.
     pub(crate) fn line(&mut self, line: String) {
         if self.backlog.len() < MAX_BACKLOG {
-            self.backlog.push_back(fitted(&line, self.columns()) + "\n");
+            self.backlog.push_back(fitted(&line, columns()) + "\n");
         }
         self.try_writing();
     }
@@ -147,7 +141,7 @@ impl Terminal {
     /// Writes `text` without adding a newline. Blocks until the writer thread's queue has accepted all earlier output
     /// and this text.
     pub(crate) fn text(&mut self, text: String) {
-        self.verbatim(fitted(&text, self.columns()));
+        self.verbatim(fitted(&text, columns()));
     }
 
     /// Like [`Terminal::text`], but does not break long lines.
@@ -158,20 +152,11 @@ impl Terminal {
         let _ = self.commands.send(Command::Text(text));
     }
 
-    /// Shows a run's status as the progress. Does nothing if the terminal cannot keep up.
-    pub(crate) fn progress(&mut self, status: Status) {
-        self.show(|| ProgressState::Run(status));
-    }
-
-    /// Updates the progress bar for a batch of runs. `at_a_time` is the number of parallel runs.
-    pub(crate) fn progress_of_runs(&mut self, done: usize, total: usize, at_a_time: usize) {
-        self.show(|| ProgressState::Runs { done, total, at_a_time });
-    }
-
-    fn show(&mut self, state: impl FnOnce() -> ProgressState) {
+    /// Shows the progress of a run, or of a batch. It never blocks: if the terminal is behind, the update is dropped.
+    pub(crate) fn progress(&mut self, state: ProgressState) {
         self.try_writing();
         if self.shows_progress {
-            let _ = self.commands.try_send(Command::Progress(state()));
+            let _ = self.commands.try_send(Command::Progress(state));
         }
     }
 
@@ -184,14 +169,8 @@ impl Terminal {
 
     fn try_writing(&mut self) {
         while let Some(line) = self.backlog.pop_front() {
-            match self.commands.try_send(Command::Text(line)) {
-                Ok(()) | Err(TrySendError::Disconnected(_)) => {}
-                Err(TrySendError::Full(order)) => {
-                    if let Command::Text(line) = order {
-                        self.backlog.push_front(line);
-                    }
-                    return;
-                }
+            if let Err(TrySendError::Full(Command::Text(line))) = self.commands.try_send(Command::Text(line)) {
+                return self.backlog.push_front(line);
             }
         }
     }

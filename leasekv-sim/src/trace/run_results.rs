@@ -57,7 +57,7 @@ struct Line {
     request_latency_ms: Latency,
     #[serde(default)]
     outages_ms: Vec<f64>,
-    #[serde(default = "one")]
+    #[serde(default)]
     jobs: usize,
     r#virtual: Option<bool>,
     command: Option<String>,
@@ -75,10 +75,6 @@ struct Latency {
     p50: Option<f64>,
     p99: Option<f64>,
     max: Option<f64>,
-}
-
-fn one() -> usize {
-    1
 }
 
 /// Versions of the verdict's rules, by config.

@@ -2,17 +2,16 @@
 //! [`linearizability`](leasekv::linearizability) does the check.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use crate::protocol::message::{Mid, Op};
 use crate::record::history::{HistoryEvent, HistoryKind};
+use crate::record::time::nanoseconds;
 use leasekv::linearizability::{Kind, Operation, Outcome, check};
 
 /// Converts a run's history to the operations that took effect or may have taken effect.
 pub(crate) fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
-    let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let mut under_way: FxHashMap<Mid, usize> =
         FxHashMap::with_capacity_and_hasher(history.len() / 2 + 1, FxBuildHasher);
     let mut operations: Vec<Operation> = Vec::with_capacity(history.len() / 2 + 1);
@@ -90,6 +89,8 @@ impl Linearizability {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::record::history;
     use leasekv::id::Id;

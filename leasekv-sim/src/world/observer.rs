@@ -182,23 +182,9 @@ impl Observer {
         stubborn.get_or_insert(now);
     }
 
-    /// Records the unplanned death of a replica. `sent_unreadable` is `true` if the simulator killed it for sending an
-    /// unreadable datagram, and `false` if it died by itself.
-    pub(crate) fn note_death(&mut self, replica: usize, reason: &str, sent_unreadable: bool, now: Duration) {
-        self.observed.replicas[replica].death.get_or_insert(Death {
-            time: now,
-            reason: reason.to_owned(),
-            exit_code: None,
-            sent_unreadable,
-            stderr_tail: Vec::new(),
-        });
-    }
-
-    /// Records the exit status of a dead replica's process.
-    pub(super) fn note_exit_code(&mut self, replica: usize, code: Option<i32>) {
-        if let Some(death) = &mut self.observed.replicas[replica].death {
-            death.exit_code = code;
-        }
+    /// Records the unplanned death of a replica. Only its first death is kept.
+    pub(crate) fn note_death(&mut self, replica: usize, death: Death) {
+        self.observed.replicas[replica].death.get_or_insert(death);
     }
 
     /// Records the last lines of a dead replica's stderr.

@@ -28,7 +28,7 @@ use crate::protocol::message::{Answer, AnswerKind, Body, Envelope, Mid, Op};
 use crate::protocol::roster::Roster;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, Journal, MessageNumber};
-use crate::record::observed::Hang;
+use crate::record::observed::{Death, Hang};
 use crate::record::run_data::{Evidence, RunData};
 use crate::record::stats::Counters;
 use crate::record::status::Status;
@@ -887,8 +887,8 @@ impl<P: Clone> Simulation<P> {
             false => "before its hello",
         };
         self.states.note_exit(replica);
-        self.note_death(replica, how, false, format!("replica {id} died {when}: {how}"));
-        self.output.observer.note_exit_code(replica, code);
+        let death = Death { time: self.output.now, reason: how.to_owned(), exit_code: code, ..Death::default() };
+        self.note_death(replica, death, format!("replica {id} died {when}: {how}"));
         if !started {
             self.end_early(format!("replica {id} did not start, the run ends early"));
         }
@@ -904,18 +904,18 @@ impl<P: Clone> Simulation<P> {
         self.output.has_malformed = true;
         self.output.note_incorrect(format!("unreadable datagram from {id}: {why}"));
         let text = format!("replica {id} is closed and counts as dead, because its datagram is {why}");
-        self.note_death(replica, why, true, text);
+        let death = Death { time: self.output.now, reason: why.to_owned(), sent_unreadable: true, ..Death::default() };
+        self.note_death(replica, death, text);
         self.silence(replica);
         let how = KillMode::Forever;
         let kill = FaultKind::Kill { replica: id, how };
         self.output.push_action(Action::Fault(replica, kill));
     }
 
-    fn note_death(&mut self, replica: usize, how: &str, sent_unreadable: bool, text: String) {
+    fn note_death(&mut self, replica: usize, death: Death, text: String) {
         let id = self.roster.replica(replica);
-        let now = self.output.now;
         self.output.note_fault(FaultKind::Died { replica: id }, text.clone());
-        self.output.observer.note_death(replica, how, sent_unreadable, now);
+        self.output.observer.note_death(replica, death);
         self.states.note_death(replica, text);
     }
 

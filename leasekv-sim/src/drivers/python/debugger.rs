@@ -10,7 +10,7 @@ use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termi
 use super::line_editor::{LineEditor, Typed};
 use crate::drivers::real::processes::RunContext;
 use crate::drivers::real::signals::Signals;
-use crate::show::terminal::Terminal;
+use crate::show::terminal::{self, Terminal};
 use leasekv::id::Id;
 use leasekv::text::{MAX_LINE_BYTES, printable};
 
@@ -103,7 +103,7 @@ impl Console {
             let byte = self.next_byte()?;
             let typed = self.editor.press(byte);
             if typed.is_some() || self.unread.is_empty() {
-                let columns = self.terminal.columns().map_or(DEFAULT_COLUMNS, usize::from);
+                let columns = terminal::columns().map_or(DEFAULT_COLUMNS, usize::from);
                 self.terminal.verbatim(self.editor.redraw(columns.saturating_sub(prompt_width)));
             }
             match typed {

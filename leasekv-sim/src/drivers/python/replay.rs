@@ -131,47 +131,33 @@ impl<'s> Replay<'s> {
     }
 
     /// Returns what the replay has seen up to `now`, or nothing but a gap if it has left out a message.
-    pub(super) fn finish(self, mut seen: Sight, now: Duration) -> Watched {
+    pub(super) fn finish(self, mut seen: Sight, now: Duration) -> Result<Sight, Gap> {
         let lacks_a_send = |(first, again): (&Replica, &Replica)| {
             first.sends.get(again.sends.len()).is_some_and(|next| next.handled.is_some_and(|time| time < now))
         };
         if self.gap == Some(Gap::Differs) || self.first.replicas.iter().zip(&seen.replicas).any(lacks_a_send) {
-            return Watched::Nothing(Gap::Differs);
+            return Err(Gap::Differs);
         }
         (seen.watched_until, seen.gaps) = (Some(now), Vec::from_iter(self.gap));
-        Watched::Seen(Box::new(seen))
+        Ok(seen)
     }
 }
 
-/// The result of a watched replay.
-#[derive(Debug)]
-pub(super) enum Watched {
-    Seen(Box<Sight>),
-    Nothing(Gap),
-}
-
-impl Watched {
-    /// Adds the result to the sight of the first play.
-    pub(super) fn add_to(self, sight: &mut Sight) {
-        let seen = match self {
-            Watched::Seen(seen) => *seen,
-            Watched::Nothing(gap) => return sight.gaps.push(gap),
-        };
-        (sight.sources, sight.stacks, sight.watched_until) = (seen.sources, seen.stacks, seen.watched_until);
-        sight.gaps.extend(seen.gaps);
-        for (first, again) in sight.replicas.iter_mut().zip(seen.replicas) {
-            for (old, new) in first.sends.iter_mut().zip(again.sends) {
-                old.queued = new.queued;
-            }
-            // The first play may have gone on to an end that the replay has not reached.
-            let reached = again.exceptions.iter().rfind(|it| it.is_last).map(|it| it.time);
-            let later =
-                first.exceptions.drain(..).filter(|it| reached.is_none_or(|time| it.time > time + AFTER_FAILURE));
-            first.exceptions = again.exceptions.iter().cloned().chain(later).collect();
-            first.exit = first.exit.or(again.exit);
-            (first.variables, first.changes, first.last_runs) = (again.variables, again.changes, again.last_runs);
-            first.probes = again.probes;
+/// Adds what a replay has seen to the sight of the first play.
+pub(super) fn add_watched(sight: &mut Sight, seen: Sight) {
+    (sight.sources, sight.stacks, sight.watched_until) = (seen.sources, seen.stacks, seen.watched_until);
+    sight.gaps.extend(seen.gaps);
+    for (first, again) in sight.replicas.iter_mut().zip(seen.replicas) {
+        for (old, new) in first.sends.iter_mut().zip(again.sends) {
+            old.queued = new.queued;
         }
+        // The first play may have gone on to an end that the replay has not reached.
+        let reached = again.exceptions.iter().rfind(|it| it.is_last).map(|it| it.time);
+        let later = first.exceptions.drain(..).filter(|it| reached.is_none_or(|time| it.time > time + AFTER_FAILURE));
+        first.exceptions = again.exceptions.iter().cloned().chain(later).collect();
+        first.exit = first.exit.or(again.exit);
+        (first.variables, first.changes, first.last_runs) = (again.variables, again.changes, again.last_runs);
+        first.probes = again.probes;
     }
 }
 
@@ -194,7 +180,10 @@ mod tests {
         let sent: Vec<_> = sent.iter().map(datagram).collect();
         recorder.note_turn(0, SECOND, format!("{VARIABLE}{notes}").as_bytes(), &sent);
         replay.check_turn(&recorder, 0, SECOND, bytes);
-        replay.finish(recorder.finish(), SECOND).add_to(&mut first);
+        match replay.finish(recorder.finish(), SECOND) {
+            Ok(seen) => add_watched(&mut first, seen),
+            Err(gap) => first.gaps.push(gap),
+        }
         first
     }
 

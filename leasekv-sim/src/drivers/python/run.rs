@@ -16,12 +16,12 @@ use rand::RngExt;
 use super::debugger::{Breakpoint, Console};
 use super::process::{self, Next, Process, Settings, Turn};
 use super::recorder::Recorder;
-use super::replay::{self, Replay, Watched};
+use super::replay::{self, Replay};
 use super::timings::{MachineLoad, Timings};
 use crate::config::Config;
 use crate::drivers::real::directories::Directories;
 use crate::drivers::real::printed::Outputs;
-use crate::drivers::real::processes::{RunContext, to_owned_envelope};
+use crate::drivers::real::processes::{RunContext, conclude};
 use crate::drivers::real::replica_process::ExitEvent;
 use crate::drivers::real::state_lines::{StateLines, StateSender};
 use crate::drivers::real::strays::{self, ProcessTag};
@@ -35,10 +35,9 @@ use crate::protocol::roster::Roster;
 use crate::protocol::stderr::Tail;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, MessageNumber};
-use crate::record::run_data::RunData;
 use crate::record::sight::{Gap, Sight};
+use crate::show::progress::ProgressState;
 use crate::trace::Recording;
-use crate::trace::recording::to_raw_json;
 use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
@@ -126,14 +125,13 @@ pub(crate) fn watch(spec: &RunSpec<'_>, played: &mut Played, context: &mut RunCo
     }
     let silent = RunSpec { show_notes: false, show_output: false, ..spec.clone() };
     let replay = Replay::new(&played.sight, until, played.used).around(played.report.causes.first());
-    let watched = match drive(&silent, Some(replay), None, context, Driver::finish_replay) {
+    let watched = drive(&silent, Some(replay), None, context, Driver::finish_replay);
+    match watched.unwrap_or(Err(Gap::Lost(Duration::ZERO))) {
+        Ok(seen) => replay::add_watched(&mut played.sight, seen),
         // Ctrl-C ends a replica that is still starting.
-        Ok(Watched::Nothing(_)) | Err(_) if context.signals.stop_requested() => {
-            Watched::Nothing(Gap::Interrupted(Duration::ZERO))
-        }
-        watched => watched.unwrap_or(Watched::Nothing(Gap::Lost(Duration::ZERO))),
-    };
-    watched.add_to(&mut played.sight);
+        Err(_) if context.signals.stop_requested() => played.sight.gaps.push(Gap::Interrupted(Duration::ZERO)),
+        Err(gap) => played.sight.gaps.push(gap),
+    }
 }
 
 /// Plays a run or a replay in a directory of its own, and returns what `finish` makes of it.
@@ -175,6 +173,7 @@ pub(crate) struct Played {
     repeatable_until: Duration,
 }
 
+#[derive(Default)]
 struct Replica {
     /// The process; `None` after its end.
     process: Option<Process>,
@@ -282,17 +281,9 @@ impl<'o> Driver<'o> {
         };
         for index in 0..roster.replicas() {
             driver.replicas.push(Replica {
-                process: None,
-                ended_at: None,
-                start_count: 0,
-                busy_until: Duration::ZERO,
-                waits_until: Duration::ZERO,
                 next_stall: driver.timings.next_stall(),
-                waiting: VecDeque::new(),
-                is_paused: false,
-                last_arrival: Duration::ZERO,
-                stderr_tail: Tail::default(),
                 states: driver.states.as_ref().map(|states| states.sender(index)),
+                ..Replica::default()
             });
             driver.start(index, true)?;
         }
@@ -377,7 +368,7 @@ impl<'o> Driver<'o> {
             status.config += ": looking for the cause,";
             status.total = status.total.min(replay.until);
         }
-        context.terminal.progress(status);
+        context.terminal.progress(ProgressState::Run(status));
     }
 
     /// Returns an error if the replica of `--break` can no longer stop at its moment.
@@ -596,7 +587,7 @@ impl<'o> Driver<'o> {
         let input = match decoded {
             Err(DecodeError::Unreadable(why)) => Input::Unreadable(from, why),
             Err(DecodeError::Malformed(why)) => Input::Malformed(from, why),
-            Ok(envelope) => Input::Message(from, to_owned_envelope(envelope)),
+            Ok(envelope) => Input::Message(from, envelope),
         };
         let (first, was_correct) = (self.next_number(), !self.simulation.has_incorrect());
         self.simulation.step(self.now, input);
@@ -717,7 +708,7 @@ impl<'o> Driver<'o> {
         self.queue.push(at, (to, Event::Datagram(bytes, number)));
     }
 
-    fn finish_replay(self) -> Watched {
+    fn finish_replay(self) -> Result<Sight, Gap> {
         let replay = self.replay.expect("this is a replay");
         replay.finish(self.recorder.finish(), self.now)
     }
@@ -727,22 +718,9 @@ impl<'o> Driver<'o> {
         drop(self.replicas);
         let mut simulation = self.simulation;
         self.held.into_retries().for_each(|(mid, ..)| simulation.note_still_held(mid));
-        let recording = simulation.take_journal().zip(self.states);
-        let printed = self.outputs.printed();
-        let recording = recording.map(|(journal, states)| {
-            let states = states.into_states(&self.roster);
-            let (output, output_left_out) = self.outputs.into_kept();
-            Recording {
-                output,
-                output_left_out,
-                ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload))
-            }
-        });
-        let mut ended =
-            RunData { host_delays: HostDelays { is_estimated: true, ..HostDelays::default() }, ..simulation.finish() };
-        for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
-            replica.printed = printed;
-        }
+        let states = self.states.map_or_default(|states| states.into_states(&self.roster));
+        let host_delays = HostDelays { is_estimated: true, ..HostDelays::default() };
+        let (ended, recording) = conclude(simulation, self.outputs, states, host_delays);
         let used = self.recorder.used;
         let sight = Sight { exchange: ended.observed.exchange.clone(), ..self.recorder.finish() };
         let report = Report::of(ended);

@@ -76,29 +76,19 @@ struct Replica {
     process: ReplicaProcess,
 }
 
-/// Where the replicas' data directories are created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DirectoryMode<'p> {
-    /// The replicas have no directories.
-    Nowhere,
-    /// Temporary directories, which are removed after the run.
-    Temporary,
-    /// The directories are created under this path, and kept after the run.
-    Kept(&'p Path),
-}
-
 impl<'w> Children<'w> {
-    /// Prepares for a run, without starting a replica yet. `mode` says where the replicas' data directories go.
+    /// Prepares for a run, without starting a replica yet. The replicas' data directories go under `kept`, and stay
+    /// after the run. Without it, they are temporary if the replicas have disks, and otherwise there are none.
     ///
     /// # Errors
     ///
     /// If the directories cannot be created. The error names the path.
-    pub(crate) fn new(watchdog: &'w Watchdog, mode: DirectoryMode<'_>) -> io::Result<Self> {
+    pub(crate) fn new(watchdog: &'w Watchdog, kept: Option<&Path>, has_disks: bool) -> io::Result<Self> {
         let tag = watchdog.next_run_tag();
-        let directories = match mode {
-            DirectoryMode::Nowhere => None,
-            DirectoryMode::Temporary => Some(Directories::temporary(watchdog.tag(), &tag)?),
-            DirectoryMode::Kept(path) => Some(Directories::kept(path)?),
+        let directories = match kept {
+            Some(path) => Some(Directories::kept(path)?),
+            None if has_disks => Some(Directories::temporary(watchdog.tag(), &tag)?),
+            None => None,
         };
         Ok(Children { watchdog, tag, directories, replicas: Vec::new() })
     }
@@ -302,7 +292,7 @@ mod tests {
     #[test]
     fn the_watchdog_forgets_who_is_dead() {
         let (watchdog, told) = Watchdog::stand_in();
-        let mut children = Children::new(&watchdog, DirectoryMode::Nowhere).unwrap();
+        let mut children = Children::new(&watchdog, None, false).unwrap();
         start(&mut children, "false");
         assert_eq!(poll_until_gone(&mut children), [(0, ExitEvent::Exited(1)), (0, ExitEvent::LastWords(Vec::new()))]);
         drop(children);
@@ -313,7 +303,7 @@ mod tests {
     #[test]
     fn a_replica_that_is_dead_before_a_kill_died_on_its_own() {
         let (watchdog, _told) = Watchdog::stand_in();
-        let mut children = Children::new(&watchdog, DirectoryMode::Nowhere).unwrap();
+        let mut children = Children::new(&watchdog, None, false).unwrap();
         start(&mut children, "false");
         wait_until("it is dead", || children.replicas[0].process.is_dead());
         children.terminate(0, Instant::now());
@@ -327,7 +317,7 @@ mod tests {
         let program = program(outer.path(), "trap '' TERM; : >\"$REPLICA_DIRECTORY/deaf\"\nsleep 60");
         let (watchdog, _told) = Watchdog::stand_in();
         let kept = outer.path().join("kept");
-        let mut children = Children::new(&watchdog, DirectoryMode::Kept(&kept)).unwrap();
+        let mut children = Children::new(&watchdog, Some(&kept), true).unwrap();
         start(&mut children, &program);
         wait_until("it is deaf", || kept.join("0000/deaf").exists());
         children.terminate(0, Instant::now());
@@ -346,7 +336,7 @@ mod tests {
         let program = program(outer.path(), text);
         let (watchdog, _told) = Watchdog::stand_in();
         let kept = outer.path().join("kept");
-        let mut children = Children::new(&watchdog, DirectoryMode::Kept(&kept)).unwrap();
+        let mut children = Children::new(&watchdog, Some(&kept), true).unwrap();
         start(&mut children, &program);
         let lives = || fs::read_to_string(kept.join("0000/lives")).unwrap_or_default();
         wait_until("its first life", || lives() == "life\n");

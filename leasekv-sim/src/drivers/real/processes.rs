@@ -4,14 +4,13 @@
 //! the driver must only carry them out. Routing must be fast, because the driver's delays add to every measured
 //! latency.
 
-use std::fmt;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::children::{Arguments, Children, DirectoryMode, ExitEvent};
+use super::children::{Arguments, Children, ExitEvent};
 use super::load_monitor::LoadMonitor;
 use super::printed::Outputs;
 use super::reading::Reader;
@@ -23,15 +22,16 @@ use crate::config::Config;
 use crate::drivers::virtual_time::queue::Queue;
 use crate::fault::{FaultKind, KillMode};
 use crate::protocol::datagram::{self, DecodeError};
-use crate::protocol::message::{Body, Envelope};
+use crate::protocol::message::Body;
 use crate::protocol::roster::Roster;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, MessageNumber};
 use crate::record::run_data::RunData;
+use crate::show::progress::ProgressState;
 use crate::show::terminal::Terminal;
-use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
 use crate::trace::shorten::{remove_storms, shorten_payload};
+use crate::trace::{Recording, State};
 use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::simulation::Simulation;
@@ -92,26 +92,6 @@ pub(crate) struct RunSpec<'o> {
     pub start_lock: &'o Mutex<()>,
 }
 
-/// The reason why a run could not be made.
-#[derive(Debug)]
-pub(crate) enum RunError {
-    /// The replica's program cannot be started.
-    Program(io::Error),
-    /// Any other error from the operating system, such as a failure to create a socket.
-    System(io::Error),
-}
-
-impl fmt::Display for RunError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RunError::Program(error) => write!(f, "cannot be started: {error}"),
-            RunError::System(error) => write!(f, "the run cannot be set up: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for RunError {}
-
 /// Runs one test. Returns its report and its recording. No replica process outlives the call.
 ///
 /// The run cannot be repeated, so messages and output are always recorded. Only `keep_recording` asks for the replicas'
@@ -122,18 +102,16 @@ impl std::error::Error for RunError {}
 /// # Errors
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
-pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
+pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), String> {
+    let system_error = |error: io::Error| format!("the run cannot be set up: {error}");
+    let program_error = |error: io::Error| format!("replica {}: cannot be started: {error}", spec.program.display());
     let roster = spec.config.roster();
-    let sockets = Sockets::bind(roster.replicas()).map_err(RunError::System)?;
+    let sockets = Sockets::bind(roster.replicas()).map_err(system_error)?;
     let ports: Vec<u16> = (0..roster.replicas()).map(|at| sockets.port(at)).collect();
     let start = spec.start_lock.lock().unwrap_or_else(PoisonError::into_inner);
     let started = Instant::now();
-    let mode = match spec.directories {
-        Some(path) => DirectoryMode::Kept(path),
-        None if spec.config.has_disks() => DirectoryMode::Temporary,
-        None => DirectoryMode::Nowhere,
-    };
-    let mut children = Children::new(context.watchdog, mode).map_err(RunError::System)?;
+    let mut children =
+        Children::new(context.watchdog, spec.directories, spec.config.has_disks()).map_err(system_error)?;
     let states = spec.keep_recording.then(StateLines::default);
     let lines = spec.show_output.then(|| context.terminal.lines());
     let ids = (0..roster.replicas()).map(|at| roster.replica(at));
@@ -154,7 +132,7 @@ pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(R
             states: states.as_ref().map(|states| states.sender(index)),
         };
         let process = children.start(arguments, reader);
-        processes.push((roster.replica(index), process.map_err(RunError::Program)?));
+        processes.push((roster.replica(index), process.map_err(program_error)?));
     }
     let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
     simulation.keep_payloads();
@@ -195,18 +173,9 @@ pub(crate) fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(R
         driver.note(&said);
     }
     driver.terminal.end_progress();
-    result.map_err(RunError::System)?;
-    let mut simulation = driver.simulation;
-    let printed = driver.outputs.printed();
-    let recording = simulation.take_journal().map(|journal| {
-        let states = states.map_or_else(Vec::new, |states| states.into_states(&roster));
-        let (output, output_left_out) = driver.outputs.into_kept();
-        Recording { output, output_left_out, ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload)) }
-    });
-    let mut ended = RunData { host_delays: driver.lateness, ..simulation.finish() };
-    for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
-        replica.printed = printed;
-    }
+    result.map_err(system_error)?;
+    let states = states.map_or_default(|states| states.into_states(&roster));
+    let (ended, recording) = conclude(driver.simulation, driver.outputs, states, driver.lateness);
     Ok((Report::of(ended), recording))
 }
 
@@ -255,7 +224,7 @@ impl Driver<'_> {
                 return Ok(());
             }
             if last_progress.is_none_or(|last| last.elapsed() >= PROGRESS_EVERY) {
-                self.terminal.progress(self.simulation.status());
+                self.terminal.progress(ProgressState::Run(self.simulation.status()));
                 last_progress = Some(Instant::now());
             }
             let deadline = self.simulation.next_deadline();
@@ -345,7 +314,7 @@ impl Driver<'_> {
             let input = match datagram::decode(bytes, &self.roster) {
                 Err(DecodeError::Unreadable(why)) => Input::Unreadable(replica, why),
                 Err(DecodeError::Malformed(why)) => Input::Malformed(replica, why),
-                Ok(envelope) => Input::Message(replica, to_owned_envelope(envelope)),
+                Ok(envelope) => Input::Message(replica, envelope),
             };
             let says_hello = matches!(&input, Input::Message(_, it) if it.body == Body::Hello);
             self.simulation.step(now, input);
@@ -447,18 +416,13 @@ impl Driver<'_> {
             }
             return;
         }
-        self.last_traffic = Some(self.started.elapsed());
-        // Record the arrival before sending, because the receiver may answer before the `send` call returns.
-        self.note_arrival(number);
-        self.sockets.send(to, bytes);
-    }
-
-    /// Marks a message as delivered, if the run is being recorded.
-    fn note_arrival(&mut self, number: MessageNumber) {
         let now = self.started.elapsed();
+        self.last_traffic = Some(now);
+        // Record the arrival before sending, because the receiver may answer before the `send` call returns.
         if let Some(journal) = self.simulation.journal() {
             journal.note_arrived(number, now);
         }
+        self.sockets.send(to, bytes);
     }
 
     fn note(&mut self, text: &str) {
@@ -467,18 +431,21 @@ impl Driver<'_> {
     }
 }
 
-/// Converts a message's borrowed payload into an owned one.
-pub(in crate::drivers) fn to_owned_envelope<'a>(envelope: Envelope<'a, &[u8]>) -> Envelope<'a, Rc<[u8]>> {
-    Envelope {
-        src: envelope.src,
-        leader: envelope.leader,
-        kind: envelope.kind,
-        body: match envelope.body {
-            Body::Hello => Body::Hello,
-            Body::Unicast(to, payload) => Body::Unicast(to, Rc::from(payload)),
-            Body::Broadcast(payload) => Body::Broadcast(Rc::from(payload)),
-            Body::Answer(answer) => Body::Answer(answer),
-            Body::Invalid(why) => Body::Invalid(why),
-        },
+/// Collects the data of a run of processes that has ended. There is a recording if the simulation kept a journal.
+pub(in crate::drivers) fn conclude(
+    mut simulation: Simulation<Rc<[u8]>>,
+    outputs: Outputs,
+    states: Vec<State>,
+    host_delays: HostDelays,
+) -> (RunData, Option<Recording>) {
+    let printed = outputs.printed();
+    let recording = simulation.take_journal().map(|journal| {
+        let (output, output_left_out) = outputs.into_kept();
+        Recording { output, output_left_out, ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload)) }
+    });
+    let mut ended = RunData { host_delays, ..simulation.finish() };
+    for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
+        replica.printed = printed;
     }
+    (ended, recording)
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::protocol::message::{Mid, Op};
 use proptest::prelude::*;
 
-fn parse(text: &str) -> Result<Envelope<'_, &[u8]>, String> {
+fn parse(text: &str) -> Result<Envelope<'_, Rc<[u8]>>, String> {
     decode(text.as_bytes(), &Roster::new(5)).map_err(|refused| match refused {
         DecodeError::Malformed(why) => why,
         DecodeError::Unreadable(why) => panic!("unreadable: {why}"),
@@ -26,7 +26,7 @@ fn a_message_to_a_replica_keeps_its_bytes_and_is_not_looked_into() {
     assert_eq!(envelope.src, Id(0));
     assert_eq!(envelope.leader, Id::UNKNOWN);
     assert_eq!(envelope.kind, "x");
-    assert_eq!(envelope.body, Body::Unicast(1, text.as_bytes()));
+    assert_eq!(envelope.body, Body::Unicast(1, text.as_bytes().into()));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn numbers_that_only_python_knows_are_passed_on_as_they_came() {
     for number in ["NaN", "Infinity", "-Infinity"] {
         let text = format!(r#"{{"x":[{number}, 1],"src":"0000","dst":"0001","leader":"FFFF","type":"a\"{number}"}}"#);
         let envelope = parse(&text).unwrap();
-        assert_eq!(envelope.body, Body::Unicast(1, text.as_bytes()));
+        assert_eq!(envelope.body, Body::Unicast(1, text.as_bytes().into()));
         assert_eq!(envelope.kind, format!("a\"{number}"));
         assert!(parse(number).unwrap_err().starts_with("not a JSON object"));
         assert!(parse(&text.replace("1]", "-NaN]")).is_err());
