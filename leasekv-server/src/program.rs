@@ -45,7 +45,7 @@ pub fn main(on_start: fn()) -> ExitCode {
         (Some(Command::Status { client, may_stop, json }), _) => status(client, may_stop, json),
         (Some(Command::Member { options, command }), _) => member(options, &command),
         (Some(Command::Import { source, client, options }), _) => import(&source, client, &options),
-        (Some(Command::Cluster(options)), _) => Ok(launcher::main(options)),
+        (Some(Command::Cluster(options)), _) => launcher::run(options).map(|()| ExitCode::SUCCESS),
         (None, Some(directory)) => manuals::write(&directory)
             .map(|()| ExitCode::SUCCESS)
             .map_err(|error| format!("cannot write the manuals to {directory:?}: {error}")),
@@ -207,10 +207,8 @@ fn status(client: Client, may_stop: Option<Option<Candidate>>, is_json: bool) ->
     let timeout = client.timeout.unwrap_or(Duration::from_secs(5));
     let implied = || Candidate::implied(&client.at.concat(), !client.config.is_empty(), &settings);
     let at = at_or_all(&client.at, &settings);
-    let report = match may_stop {
-        Some(named) => status::ask_to_stop(at, &named.map_or_else(implied, Ok)?, &settings, timeout)?,
-        None => status::ask(at, &settings, timeout)?,
-    };
+    let candidate = may_stop.map(|named| named.map_or_else(implied, Ok)).transpose()?;
+    let report = status::ask(at, candidate.as_ref(), &settings, timeout)?;
     // The exit status is the verdict, even if nobody reads the report.
     _ = print(&if is_json { report.json() } else { report.table() });
     Ok(ExitCode::from(report.exit_status()))

@@ -15,4 +15,4 @@ pub(crate) mod processes;
 pub(crate) mod server_info;
 mod show;
 
-pub(crate) use show::main;
+pub(crate) use show::run;

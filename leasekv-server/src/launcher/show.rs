@@ -3,7 +3,6 @@
 
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -19,20 +18,9 @@ use leasekv::text::printable;
 /// The time between two updates of the status lines.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs `./run cluster` with these options, and returns its exit status.
-pub(crate) fn main(options: plan::Options) -> ExitCode {
-    let done = Plan::read(options).and_then(|plan| run(&plan));
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            // If this message cannot be written either, there is no other way to report the problem.
-            let _ = writeln!(io::stderr(), "leasekv-server: {problem}");
-            ExitCode::from(2)
-        }
-    }
-}
-
-fn run(plan: &Plan) -> Result<(), String> {
+/// Runs `./run cluster` with these options.
+pub(crate) fn run(options: plan::Options) -> Result<(), String> {
+    let plan = &Plan::read(options)?;
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         let registered = signal_hook::flag::register(signal, Arc::clone(&stop));

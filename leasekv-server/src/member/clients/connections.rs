@@ -87,7 +87,7 @@ impl ConnectionTable {
 }
 
 /// All that a member keeps for its clients, except the requests that wait on one of the two paths.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Clients {
     table: ConnectionTable,
     pub blocked: Blocked,
@@ -105,18 +105,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(max_reply_bytes: usize) -> Clients {
-        Clients {
-            table: ConnectionTable::default(),
-            blocked: Blocked::default(),
-            half_closed: BTreeSet::new(),
-            served: Served::default(),
-            returns: Returns::default(),
-            paused: Paused::default(),
-            replies: Replies::default(),
-            tracking: Tracking::default(),
-            costs: Costs::default(),
-            max_reply_bytes,
-        }
+        Clients { max_reply_bytes, ..Clients::default() }
     }
 
     pub(crate) fn open_standalone(&mut self, connection: ConnectionId) {

@@ -24,7 +24,7 @@ const PAUSE_FACTOR: u32 = 10;
 ///
 /// A *write counter* is a number that a member increments as it writes to its data directory. If a member reports a
 /// lower number than before for the same startup, its peers know that the directory was restored from an old backup.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SaveSchedule {
     /// Whether the `History`, which has an entry for each start of this member, has changed and must be saved. Also set
     /// when `Peers::is_bootstrapped` changes, because that flag is saved with the history.
@@ -61,18 +61,7 @@ pub(super) struct Due {
 impl SaveSchedule {
     /// Creates a schedule with nothing to store.
     pub(super) fn new(now: Time) -> SaveSchedule {
-        SaveSchedule {
-            has_new_history: false,
-            has_written: false,
-            save_stamps_at: None,
-            count: 0,
-            next_count_at: now,
-            is_saving: false,
-            counting_since: None,
-            paused_until: now,
-            syncs: 0,
-            durable_index: Index::ZERO,
-        }
+        SaveSchedule { next_count_at: now, paused_until: now, ..SaveSchedule::default() }
     }
 
     /// Schedules a save for `at`, unless an earlier save is already scheduled. The save covers the peers' version

@@ -121,7 +121,7 @@ pub(crate) fn run(
     destination: &Destination,
 ) -> Result<Result<String, String>, String> {
     Ok(match Origin::read(source, options)? {
-        Some(origin) => from_server(&origin, destination),
+        Some(origin) => copy(&origin, destination).map_err(|error| error.problem),
         None => {
             let mut selection = options.selection.clone();
             selection.into = selection.into.or(selection.database);
@@ -130,17 +130,13 @@ pub(crate) fn run(
     })
 }
 
-/// Copies the keys of a running server, and compares both sides. Returns a summary. Progress goes to stderr.
+/// Copies the keys of a running server, and compares both sides. Returns a summary. Progress goes to stderr. With
+/// `--follow`, a second thread collects the names of the keys that change.
 ///
 /// # Errors
 ///
 /// An error message: a side fails, the target has other data, a key was not carried over, the sides differ, or the
 /// options, or one of the patterns, select none of the source's keys.
-pub(crate) fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
-    copy(origin, destination).map_err(|error| error.problem)
-}
-
-/// Imports from a running server. With `--follow`, a second thread collects the names of the keys that change.
 fn copy(origin: &Origin, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let operator = origin.is_followed.then(Operator::listen).transpose()?;

@@ -24,6 +24,7 @@ pub(super) struct Joined {
 }
 
 /// The value whose requests are being added to the batches.
+#[derive(Default)]
 pub(super) struct OpenValue {
     pub database: usize,
     pub key: Vec<u8>,
@@ -48,19 +49,7 @@ pub(super) struct OpenValue {
 
 impl OpenValue {
     pub(super) fn new(database: usize, key: &[u8], number: u64, is_sealed: bool) -> OpenValue {
-        OpenValue {
-            database,
-            key: key.to_vec(),
-            number,
-            has_ttl: false,
-            is_in_doubt: false,
-            is_sealed,
-            joined: None,
-            parts: 0,
-            is_created: false,
-            spans_batches: false,
-            needs_probe: false,
-        }
+        OpenValue { database, key: key.to_vec(), number, is_sealed, ..OpenValue::default() }
     }
 
     /// Records the value's next request. Returns whether an `EXISTS` must precede it in its batch.

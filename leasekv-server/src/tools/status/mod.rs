@@ -23,7 +23,7 @@ use serde::Serialize;
 
 use leasekv::text::printable;
 
-pub(crate) use polling::{ask, ask_to_stop};
+pub(crate) use polling::ask;
 pub(crate) use stopping::Candidate;
 
 /// The state of a cluster and of its members.

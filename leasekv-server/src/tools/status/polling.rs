@@ -27,31 +27,18 @@ const MAX_AGE: Duration = Duration::from_secs(2);
 const QUICK_COMMIT_MS: u64 = 100;
 
 /// Asks the servers in `at`, and the members that they name, until the cluster is healthy or `timeout` has passed.
+/// With a `candidate`, waits until that member may be stopped instead.
 ///
 /// # Errors
 ///
 /// If all servers that reply refuse the request, as for a wrong password, or if no thread can be started.
-pub(crate) fn ask(at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Report, String> {
-    watch(at, None, settings, timeout)
-}
-
-/// Like [`ask`], but waits until `candidate` may be stopped.
-pub(crate) fn ask_to_stop(
-    mut at: Vec<String>,
-    candidate: &Candidate,
-    settings: &Settings,
-    timeout: Duration,
-) -> Result<Report, String> {
-    at.extend(candidate.addresses.first().cloned());
-    watch(at, Some(candidate), settings, timeout)
-}
-
-fn watch(
+pub(crate) fn ask(
     mut at: Vec<String>,
     candidate: Option<&Candidate>,
     settings: &Settings,
     timeout: Duration,
 ) -> Result<Report, String> {
+    at.extend(candidate.and_then(|candidate| candidate.addresses.first().cloned()));
     let began = Instant::now();
     let (sender, results) = sync_channel(MAX_ADDRESSES);
     let (mut answers, mut answered_at) = (Answers::new(), BTreeMap::new());
