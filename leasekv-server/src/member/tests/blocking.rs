@@ -159,6 +159,55 @@ fn serving_stops_after_50_ms_of_work() {
     }
 }
 
+/// Lets a `write` serve a `pop`, and returns both replies with what each member then has. With `late_script`, that script
+/// follows in the same trial, takes over five seconds, and its client times out.
+fn after_serving(pop: &str, write: &str, late_script: Option<&str>, is_standalone: bool) -> Vec<Option<String>> {
+    let (mut machines, leader) = cluster();
+    machines.is_standalone = is_standalone;
+    write_together(&mut machines, &["xgroup create s g 0 mkstream"]);
+    let clients = [block(&mut machines, Resp2, pop), machines.send(leader, Resp2, write)];
+    if let Some(script) = late_script {
+        let ms = AtomicU64::new(0);
+        let stopwatch = Stopwatch::new(move || Duration::from_millis(ms.fetch_add(1, Ordering::Relaxed)));
+        let member = machines.member_mut(leader);
+        member.set_limits(RequestLimits { stopwatch, ..RequestLimits::default() });
+        member.core.options.entry_bytes = 1_000;
+        let line = format!("eval while(os.clock()<5.2)do\tend;{script} 0");
+        let departed = machines.send(leader, Resp2, &line);
+        machines.step();
+        let member = machines.member_mut(leader);
+        assert!(member.requests.has_stalled_trial() && member.served_connections().len() == 1);
+        let now = member.consensus().now();
+        [now - 6 * SECOND, now].into_iter().for_each(|at| member.note_poll(at));
+        member.note_given_up(departed, now - SECOND, true);
+    }
+    machines.run(SECOND);
+    machines.is_standalone = false;
+    let mut found = Vec::from(clients.map(|client| machines.reply(client).map(str::to_owned)));
+    for position in 0..3 {
+        let reads = ["dbsize", "lrange k 0 -1", "lrange to 0 -1", "zrange z 0 -1", "xinfo groups s"];
+        found.extend(reads.map(|read| Some(machines.submit_to(position, read))));
+    }
+    found
+}
+
+#[test]
+fn a_long_script_whose_client_has_timed_out_is_as_if_it_had_never_been_sent() {
+    let short = "redis.call('rpush','k','late')";
+    let several_entries = "redis.call('rpush','k',string.rep('late',1000))";
+    for (pop, write, script) in [
+        ("blpop k 0", "rpush k a b", short),
+        ("blmove k to left left 0", "once token rpush k a", several_entries),
+        ("bzpopmin z 0", "eval return(redis.call('zadd','z',1,'a')) 0", short),
+        ("xreadgroup group g c block 0 streams s >", "xadd s 1-1 f a", several_entries),
+    ] {
+        for is_standalone in [false, true] {
+            let [with, without] = [Some(script), None].map(|it| after_serving(pop, write, it, is_standalone));
+            assert_eq!(with, without, "{pop}, standalone: {is_standalone}");
+        }
+    }
+}
+
 #[test]
 fn a_leader_without_links_to_a_majority_serves_nobody_with_the_push() {
     assert_eq!(served_with_the_push(|it| it.forwarding.is_linked = false), 0);
