@@ -12,7 +12,7 @@ use crate::{DiskRoom, Kind, Protocol, look_up, pack, table};
 
 const FIVE_MINUTES_MS: u64 = 300_000;
 const GONE: &str = "-ERR the write with this token has run, but its reply is no longer kept";
-const REUSED: &str = "-ERR this token was used with another command or other keys, and its first write has run";
+const REUSED: &str = "-ERR this token was used with another command or other arguments, and its first write has run";
 
 /// The two ways of a request: into the log as it is, or through a trial.
 const WAYS: [fn(&mut Keyspace, &str) -> String; 2] = [run, tried];

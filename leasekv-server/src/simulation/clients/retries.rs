@@ -101,7 +101,7 @@ impl Retries {
             Attempt::Same(_) => reply == format!(":{}\r\n", write.increment).as_bytes(),
             Attempt::Other(_) => {
                 coverage.count(Case::ReusedToken);
-                reply.ends_with(b"other keys, and its first write has run\r\n")
+                reply.ends_with(b"other arguments, and its first write has run\r\n")
             }
         }
     }

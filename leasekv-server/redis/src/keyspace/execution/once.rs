@@ -17,7 +17,7 @@ use crate::table::{Kind, Spec, look_up};
 const MAX_EXPIRED_PER_TOKEN: usize = 2;
 
 const REUSED: Error =
-    Error::constant("ERR this token was used with another command or other keys, and its first write has run");
+    Error::constant("ERR this token was used with another command or other arguments, and its first write has run");
 const REPLY_GONE: Error = Error::constant("ERR the write with this token has run, but its reply is no longer kept");
 
 /// A valid `ONCE` request.
