@@ -72,6 +72,10 @@ impl Calls {
     pub fn is_empty(&self) -> bool {
         self.packed.is_empty()
     }
+
+    pub fn bytes(&self) -> usize {
+        self.packed.len()
+    }
 }
 
 #[derive(Debug, Default)]

@@ -61,11 +61,10 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// The memory, in bytes, of the requests that are not in the log yet, and of the replies that trials have prepared.
+    /// The memory, in bytes, of the requests that are not in the log, and of the replies that trials have prepared.
     pub(crate) fn bytes(&self) -> usize {
-        let tried = (self.in_flight()).filter_map(|proposal| proposal.tried.as_ref());
         self.gathered.iter().map(Proposal::bytes).sum::<usize>()
-            + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
+            + self.in_flight().map(Proposal::kept_bytes).sum::<usize>()
             + self.unconfirmed.bytes()
             + self.held_bytes
     }

@@ -98,6 +98,8 @@ pub(crate) struct TriedReplies {
     pub blocking: Vec<(Submitted, BlockingRequest, Vec<u8>)>,
     /// The requests that matter to `CLIENT TRACKING` or `MONITOR`.
     pub observed: Vec<TriedRequest>,
+    /// The memory of `blocking` and `observed`.
+    pub other_bytes: usize,
 }
 
 impl Proposal {
@@ -108,6 +110,11 @@ impl Proposal {
     /// The encoded size of the requests, plus the padding that `SETRANGE` may add.
     pub(crate) fn bytes(&self) -> usize {
         self.writes.len() + self.reads.len() + self.padding_bytes
+    }
+
+    /// The memory that a logged proposal keeps beside its entries.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        self.reads.len() + self.tried.as_ref().map_or(0, |tried| tried.replies.bytes() + tried.other_bytes)
     }
 
     pub(crate) fn load(&self) -> Load {

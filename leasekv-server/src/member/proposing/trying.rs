@@ -164,6 +164,7 @@ pub(super) fn try_proposal(
     #[cfg(test)]
     core.expect_state(state.filter(|_| parts.len() == 1 && !core.keyspace().has_parts()));
     tried.replies.shrink();
+    tried.other_bytes = withheld_bytes + tried.observed.iter().map(TriedRequest::bytes).sum::<usize>();
     (proposal.tried, proposal.growth) = (Some(tried), growth);
     template.with_outcome(parts)
 }

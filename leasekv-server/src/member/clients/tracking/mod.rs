@@ -103,6 +103,10 @@ impl TriedRequest {
         pack(if request.interest.tracks_reads { args } else { &args[..1] }, &mut packed);
         TriedRequest { may_have_read: may_have_read(request.spec, reply), request, args: packed, calls, writes }
     }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.args.len() + self.calls.as_ref().map_or(0, Calls::bytes)
+    }
 }
 
 /// The tracking client whose request is being applied.
