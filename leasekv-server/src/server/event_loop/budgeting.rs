@@ -53,6 +53,7 @@ impl Budgeting {
             shared.node.gauge = Some(gauge);
             self.limit_sockets(now, shared);
         }
+        shared.connections.max_overhead_bytes = shared.budget.for_overhead();
         let (usage, replies) = (shared.connections.buffer_usage, shared.reply_budget());
         shared.node.member.set_client_room(ClientRoom {
             budget: shared.budget.bytes,

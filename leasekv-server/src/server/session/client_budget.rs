@@ -80,6 +80,11 @@ impl ClientBudget {
         self.beside_others(usage, self.tracked_bytes)
     }
 
+    /// The memory for unused capacity and the buffers of TLS, which save reallocations and system calls.
+    pub(crate) fn for_overhead(self) -> usize {
+        (self.bytes / 8).max(ALWAYS_ALLOWED_BYTES)
+    }
+
     /// The unsent bytes that the kernel may hold for each of `clients`, which together get an eighth of the budget.
     pub(crate) fn unsent_bytes(self, clients: usize) -> UnsentBytes {
         UnsentBytes::near(self.bytes / 8 / clients.max(1))
@@ -120,6 +125,13 @@ mod tests {
         let parts = |usage| [budget.for_requests(usage), budget.for_replies(usage), budget.for_tracking(usage)];
         assert_eq!(parts(usage(10, 20, 0)), [75, 85, 70].map(|mib| mib * MIB));
         assert_eq!(parts(usage(95, 0, 0)), [95, 25, 25].map(|mib| mib * MIB));
+    }
+
+    #[test]
+    fn spare_buffers_may_take_an_eighth_of_the_budget_and_always_8_mib() {
+        let limits =
+            [8, 64, 72, 8_000].map(|mib| ClientBudget { bytes: mib * MIB, tracked_bytes: 0 }.for_overhead() / MIB);
+        assert_eq!(limits, [8, 8, 9, 1_000]);
     }
 
     #[test]

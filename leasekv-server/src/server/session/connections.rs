@@ -13,7 +13,6 @@ use super::closings::Closings;
 use super::monitors::Monitors;
 use super::unsent::UnsentBytes;
 use crate::redis::buffer::{shrink, spare_bytes};
-use crate::redis::request_limits::ALWAYS_ALLOWED_BYTES;
 use crate::redis::rights::Users;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
@@ -254,8 +253,13 @@ pub(crate) struct Connections {
     pub(crate) monitors: Monitors,
     /// The memory that the buffers of all clients use, as last measured.
     pub buffer_usage: BufferUsage,
+    /// The peak of that memory, without the estimates.
+    #[cfg(test)]
+    pub most_bytes: usize,
     /// The limit that all sockets have.
     pub unsent_bytes: UnsentBytes,
+    /// The limit for [`room_for_overhead`](Self::room_for_overhead), which follows the budget.
+    pub max_overhead_bytes: usize,
 }
 
 impl Connections {
@@ -349,7 +353,7 @@ impl Connections {
     /// The [overhead](BufferUsage::overhead) that the connections may still keep. A busy connection needs its buffers again in
     /// the next turn, so it keeps them while there is room. Those of idle ones are freed once a second.
     pub(crate) fn room_for_overhead(&self) -> usize {
-        ALWAYS_ALLOWED_BYTES.saturating_sub(self.buffer_usage.overhead)
+        self.max_overhead_bytes.saturating_sub(self.buffer_usage.overhead)
     }
 
     /// Returns a connection to the table after `take`, and updates the total memory use of all clients.
@@ -360,6 +364,8 @@ impl Connections {
         let now = connection.buffer_usage(self.unsent_bytes);
         self.buffer_usage.replace(connection.measured_usage, now);
         connection.measured_usage = now;
+        #[cfg(test)]
+        (self.most_bytes = self.most_bytes.max(self.buffer_usage.bytes() - self.buffer_usage.expected));
         if let Some(Client { subscriptions, .. }) = connection.client_mut() {
             subscriptions.counted_bytes = now.requests;
         }
