@@ -48,6 +48,9 @@ pub(super) struct State {
     /// The length of the clients' `WATCH` requests.
     pub watch_bytes: usize,
     pub connections: usize,
+    /// Those among them that are about to be closed.
+    pub closing: usize,
+    pub has_trackers: bool,
     /// The connections with TLS whose sockets accept no more.
     pub stalled_with_tls: usize,
     /// The requests that wait in the member.
@@ -63,11 +66,12 @@ impl State {
 /// The server's memory in one phase.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Figures {
-    #[expect(dead_code, reason = "a failure prints it")]
     pub phase: Phase,
     pub before: State,
     pub after: State,
     pub peak_bytes: usize,
+    /// The most that the budget has counted for the connections. One may grow before another one shrinks.
+    pub peak_client_bytes: usize,
     /// The output that was sent, or may have been discarded with a connection.
     pub sent_bytes: usize,
 }
@@ -76,6 +80,8 @@ pub(super) struct Measured {
     server: Server,
     events: Events,
     live_bytes: i64,
+    /// What the budget has for tracked keys while the member steps. Their invalidations keep that memory until `Output` sends them.
+    tracked_bytes: usize,
 }
 
 impl Measured {
@@ -100,7 +106,7 @@ impl Measured {
             Server::new(MaxMemory::new(&settings, true), settings, ports, signals, tls, None, node).expect("it listens")
         });
         server.shared.budget.bytes = budget_bytes;
-        let mut measured = Measured { server, events: Events::with_capacity(0), live_bytes: 0 };
+        let mut measured = Measured { server, events: Events::with_capacity(0), live_bytes: 0, tracked_bytes: 0 };
         while !measured.server.shared.member().has_served_version() {
             measured.take_turn();
         }
@@ -121,11 +127,17 @@ impl Measured {
             client_bytes: usage.bytes() - usage.expected,
             output_bytes: usage.replies - usage.expected,
             member_bytes: member.buffered_bytes() + shared.connections.monitors.held_bytes,
-            held_bytes: member.tracked_bytes() + member.keyspace().channels().message_bytes(),
+            held_bytes: member.tracked_bytes().max(self.tracked_bytes) + member.keyspace().channels().message_bytes(),
             reply_bytes: member.reply_bytes() + REPLY_SLOT_BYTES * unanswered,
             largest_bytes: shared.connections.iter().map(|it| it.measured_usage.bytes()).max().unwrap_or(0),
             watch_bytes: shared.connections.iter().filter_map(|it| Some(it.client()?.watches.len())).sum(),
             connections: shared.connections.count(),
+            closing: shared
+                .connections
+                .iter()
+                .filter(|it| it.client().is_some_and(|it| it.closing_reason.is_some()))
+                .count(),
+            has_trackers: member.tracking_stats().clients > 0,
             stalled_with_tls: shared.connections.iter().filter(is_stalled_with_tls).count(),
             requests: member.stats().waiting,
         }
@@ -157,13 +169,19 @@ impl Measured {
 
     fn run(&mut self, phase: Phase) -> Figures {
         let (before, sent_before) = (self.state(), self.sent_bytes());
+        self.server.shared.connections.most_bytes = 0;
         let allocated = measure(|| _ = on_host(|| self.server.run(phase, &mut self.events)).expect("its disk works"));
         self.live_bytes += allocated.bytes_current;
+        if phase != Phase::Step {
+            self.tracked_bytes = self.server.shared.member().tracked_bytes();
+        }
         let after = self.state();
-        let discarded = if after.connections < before.connections { self.server.shared.budget.bytes } else { 0 };
+        let has_discarded = after.connections < before.connections || after.closing > before.closing;
+        let discarded = if has_discarded { self.server.shared.budget.bytes } else { 0 };
         let sent_bytes = self.sent_bytes().saturating_sub(sent_before) + discarded;
         let peak_bytes = before.live_bytes + allocated.bytes_max as usize;
-        Figures { phase, before, after, peak_bytes, sent_bytes }
+        let peak_client_bytes = self.server.shared.connections.most_bytes.max(after.client_bytes);
+        Figures { phase, before, after, peak_bytes, peak_client_bytes, sent_bytes }
     }
 }
 

@@ -32,6 +32,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::system::{self, System};
 use super::{SECOND, pick, seeds_from_env};
+use crate::redis::keyspace::COPIES_OF_A_WRITE;
+use crate::server::event_loop::Phase;
 use loads::Load;
 use measured::{Figures, Measured};
 use pool::{Certificate, Pool};
@@ -66,7 +68,7 @@ struct Run {
 }
 
 impl Run {
-    fn start(has_tls: bool, budgets_mib: &[usize], rng: &mut Xoshiro256PlusPlus) -> Run {
+    fn start(has_tls: bool, budgets_mib: &[usize], clients: Range<usize>, rng: &mut Xoshiro256PlusPlus) -> Run {
         let mut system = System::new(rng.random(), Duration::from_micros(10));
         system.network.buffer_bytes = pick(&[10 * KIB, 70 * KIB, 140 * KIB], rng);
         (system.network.traces_bytes, system.hides_allocations) = (false, true);
@@ -74,7 +76,7 @@ impl Run {
         let certificate = has_tls.then(Certificate::new);
         Run {
             server: Measured::start(certificate.as_ref().map(Certificate::for_server), pick(budgets_mib, rng) << 20),
-            pool: Pool::connect(rng.random_range(30..50), certificate.as_ref(), rng),
+            pool: Pool::connect(rng.random_range(clients), certificate.as_ref(), rng),
             connection_bytes: if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
             working_bytes: 0,
             most_requests: 0,
@@ -96,7 +98,7 @@ impl Run {
     }
 
     fn check(&mut self, figures: Figures) -> Result<(), String> {
-        let Figures { before, after, peak_bytes, sent_bytes, .. } = figures;
+        let Figures { phase, before, after, peak_bytes, peak_client_bytes, sent_bytes } = figures;
         self.most_requests = self.most_requests.max(after.requests);
         self.most_reply_bytes = self.most_reply_bytes.max(after.reply_bytes);
         self.most_watch_bytes = self.most_watch_bytes.max(after.watch_bytes);
@@ -106,12 +108,17 @@ impl Run {
             + self.most_watch_bytes * WATCHED_BYTES_PER_BYTE
             + self.most_requests * QUEUE_BYTES_PER_REQUEST
             + REPLY_BUFFER_BYTES.min(2 * self.most_reply_bytes);
-        let known = before.known_bytes().max(after.known_bytes());
+        // The member frees its replies only when all have been copied to the connections.
+        let freed_bytes = before.reply_bytes.saturating_sub(after.reply_bytes);
+        let known =
+            before.known_bytes().max(after.known_bytes() - after.client_bytes + peak_client_bytes + freed_bytes);
         let entry_bytes = after.log_bytes.saturating_sub(before.log_bytes).min(ENTRY_BYTES);
         let moved_bytes = before.largest_bytes.max(after.largest_bytes).max(2 * entry_bytes);
         let passing = self.working_bytes + moved_bytes + 2 * sent_bytes;
+        // The keys that a write invalidates are part of its working memory until `Output` has sent them.
+        let lasting = if phase == Phase::Step && after.has_trackers { self.working_bytes } else { 0 };
         for (what, bytes, allowed) in [
-            ("after a phase", after.live_bytes, after.known_bytes() + constant),
+            ("after a phase", after.live_bytes, after.known_bytes() + constant + lasting),
             ("at the peak of a phase", peak_bytes, known + constant + passing),
         ] {
             if bytes > allowed {
@@ -133,8 +140,11 @@ impl Run {
     }
 
     fn check_idle(&mut self) -> Result<(), String> {
+        // A client with too many unread replies would get an error for `RESET`.
+        self.pool.end_stalls();
+        self.play_for(15 * SECOND)?;
         self.pool.reset_all();
-        self.play_for(20 * SECOND)?;
+        self.play_for(5 * SECOND)?;
         let idle = self.server.state();
         self.pool.close_all();
         self.play_for(SECOND)?;
@@ -149,7 +159,7 @@ impl Run {
 /// Plays `loads` one after the other, with a random pool and random limits.
 fn play(seed: u64, has_tls: bool, loads: &[Load]) -> Result<(), String> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let mut run = Run::start(has_tls, &[1, 8, 100], &mut rng);
+    let mut run = Run::start(has_tls, &[1, 8, 100], 30..50, &mut rng);
     let budget_bytes = run.server.budget_bytes();
     let context = |what| format!("seed {seed}, TLS {has_tls}, budget {budget_bytes}, {loads:?}: {what}");
     for load in [Load::Keys].iter().chain(loads) {
@@ -180,7 +190,8 @@ fn the_counts_equal_the_allocators_under_each_load() {
 
 #[test]
 fn the_counts_equal_the_allocators_under_mixed_loads() {
-    assert_counted(random_runs(0..10));
+    // In the last one, the member keeps the arguments of tracking clients' transactions beside the log.
+    assert_counted(random_runs(0..10).chain(random_runs(640_974..640_975)));
 }
 
 #[test]
@@ -192,7 +203,7 @@ fn the_counts_equal_the_allocators_in_thousands_of_seeds() {
 #[test]
 fn slow_readers_of_pipelines_exceed_the_budget_by_about_a_half() -> Result<(), String> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(0);
-    let mut run = Run::start(false, &[8], &mut rng);
+    let mut run = Run::start(false, &[8], 30..50, &mut rng);
     run.play(Load::Keys, &mut rng)?;
     // The first two take the whole budget. An equal share for each of the others would double it.
     for (clients, count) in [(1..3, 3_000), (3..31, 300)] {
@@ -202,5 +213,43 @@ fn slow_readers_of_pipelines_exceed_the_budget_by_about_a_half() -> Result<(), S
     let bytes = run.server.state().output_bytes;
     // Admission relies on estimates of the replies, so they pass the ceiling of 12 MiB a little.
     assert!((8 << 20..13 << 20).contains(&bytes), "the unsent replies take {bytes} bytes");
+    Ok(())
+}
+
+fn with_long_argument([command, name]: [&str; 2], bytes: usize) -> Vec<u8> {
+    let words = [command, name, &"x".repeat(bytes)].map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    format!("*3\r\n{}", words.concat()).into_bytes()
+}
+
+#[test]
+fn stalled_uploads_leave_room_for_a_shorter_request() -> Result<(), String> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(0);
+    let mut run = Run::start(false, &[8], 100..101, &mut rng);
+    let upload = with_long_argument(["SET", "key"], 3_000_000);
+    // The first three take the whole budget, and the right to finish.
+    for (clients, sent_bytes) in [(1..4, 3_000_000), (4..100, 100_000)] {
+        run.pool.send_and_stall(clients, &upload[..sent_bytes]);
+        run.play_for(SECOND / 10)?;
+    }
+    let key_bytes = run.server.state().key_bytes;
+    run.pool.send_from_writer(&with_long_argument(["SET", "key"], 100_000));
+    run.play_for(SECOND / 10)?;
+    assert!(run.server.state().key_bytes >= key_bytes + 100_000, "the short request waits");
+    Ok(())
+}
+
+#[test]
+fn a_broadcast_is_not_encrypted_far_ahead_for_many_stalled_subscribers() -> Result<(), String> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(0);
+    let mut run = Run::start(true, &[8], 400..401, &mut rng);
+    run.play_for(SECOND / 10)?;
+    run.pool.send_and_stall(1..401, b"SUBSCRIBE news\r\n");
+    run.play_for(SECOND / 10)?;
+    run.working_bytes = COPIES_OF_A_WRITE * 1_000_000;
+    run.pool.send_from_writer(&with_long_argument(["PUBLISH", "news"], 1_000_000));
+    run.play_for(SECOND / 10)?;
+    // rustls alone would keep 64 KiB for each, which is 25 MiB.
+    let state = run.server.state();
+    assert!(state.stalled_with_tls == 400 && state.client_bytes < 8 << 20, "{state:?}");
     Ok(())
 }

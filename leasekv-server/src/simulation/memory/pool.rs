@@ -120,12 +120,13 @@ impl Pool {
         self.clients[0].unsent.extend(requests);
     }
 
-    /// Ends the clients' transactions, subscriptions and stalls.
+    pub(super) fn end_stalls(&mut self) {
+        self.clients.iter_mut().for_each(|client| client.reads = true);
+    }
+
+    /// Ends the clients' transactions and subscriptions.
     pub(super) fn reset_all(&mut self) {
-        for client in &mut self.clients {
-            client.unsent.extend(b"RESET\r\n");
-            client.reads = true;
-        }
+        self.clients.iter_mut().for_each(|client| client.unsent.extend(b"RESET\r\n"));
     }
 
     pub(super) fn close_all(&mut self) {
