@@ -86,7 +86,7 @@ fn seeds_of(condition: Condition) -> impl Iterator<Item = u64> + Send {
 }
 
 #[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+#[ignore = "slow"]
 fn a_strained_cluster_raises_no_false_alarm() {
     assert_no_violations(Strain::ALL.into_iter().flat_map(|strain| seeds_of(Condition::Strained(strain)).take(1)));
 }

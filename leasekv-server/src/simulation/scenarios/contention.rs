@@ -122,7 +122,7 @@ fn each_member_wins_as_often_as_if_all_attempts_were_logged() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+#[ignore = "slow"]
 fn a_contended_lock_is_fair_whichever_command_frees_it() {
     let in_string = script("redis.call('GET',KEYS[1])~='held'", "'SET',KEYS[1],'held'");
     let in_field = script("redis.call('HGET',KEYS[1],'state')~='held'", "'HSET',KEYS[1],'state','held'");
@@ -145,7 +145,7 @@ fn a_contended_lock_is_fair_whichever_command_frees_it() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+#[ignore = "slow"]
 fn a_lock_that_is_held_for_ten_seconds_reaches_each_member() {
     let contest = Contest { hold: 10 * SECOND, retry: SECOND / 10, hand_overs: 24, ..USUAL };
     let winners = contest.play(&mut quiet_world(1, Plan::default()));

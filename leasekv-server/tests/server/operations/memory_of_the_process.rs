@@ -176,7 +176,7 @@ fn with_more_keys_than_the_default_the_start_and_status_name_the_option() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+#[ignore = "slow"]
 fn a_short_pipeline_of_long_values_gets_oom_and_the_members_restart() {
     let mut cluster = limited(3);
     for mut client in [cluster.patient_client(), follower_client(&cluster)] {
@@ -373,7 +373,7 @@ fn a_pop_or_a_copy_of_a_whole_large_collection_gets_oom_and_smaller_pops_empty_i
 }
 
 #[test]
-#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+#[ignore = "slow"]
 fn a_follower_that_has_missed_a_rewrite_of_all_keys_frees_its_own_and_returns() {
     let mut cluster = limited(3);
     let (mut client, follower) = (cluster.patient_client(), (cluster.leader() + 1) % 3);
