@@ -65,6 +65,8 @@ struct Run {
     most_requests: usize,
     most_reply_bytes: usize,
     most_watch_bytes: usize,
+    /// The most that the budget has counted for the connections.
+    most_client_bytes: usize,
 }
 
 impl Run {
@@ -82,6 +84,7 @@ impl Run {
             most_requests: 0,
             most_reply_bytes: 0,
             most_watch_bytes: 0,
+            most_client_bytes: 0,
         }
     }
 
@@ -102,6 +105,7 @@ impl Run {
         self.most_requests = self.most_requests.max(after.requests);
         self.most_reply_bytes = self.most_reply_bytes.max(after.reply_bytes);
         self.most_watch_bytes = self.most_watch_bytes.max(after.watch_bytes);
+        self.most_client_bytes = self.most_client_bytes.max(peak_client_bytes);
         let constant = before.connections.max(after.connections) * self.connection_bytes
             + before.stalled_with_tls.max(after.stalled_with_tls) * SENT_RECORD_BYTES
             + SERVER_BYTES
@@ -248,8 +252,8 @@ fn a_broadcast_is_not_encrypted_far_ahead_for_many_stalled_subscribers() -> Resu
     run.working_bytes = COPIES_OF_A_WRITE * 1_000_000;
     run.pool.send_from_writer(&with_long_argument(["PUBLISH", "news"], 1_000_000));
     run.play_for(SECOND / 10)?;
-    // rustls alone would keep 64 KiB for each, which is 25 MiB.
-    let state = run.server.state();
-    assert!(state.stalled_with_tls == 400 && state.client_bytes < 8 << 20, "{state:?}");
+    assert_eq!(run.server.state().stalled_with_tls, 400);
+    // Spare buffers may take 8 MiB, and 4 KiB more for each client. rustls alone would keep up to 64 KiB for each, or 25 MiB.
+    assert!(run.most_client_bytes < 12 << 20, "the connections have taken {} bytes", run.most_client_bytes);
     Ok(())
 }
