@@ -10,9 +10,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   maxUnavailable: 1
   selector:
@@ -27,9 +27,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 data:
   # Replaces the image's config file, so that the manual's commands with --config work in a pod. The server does not read it.
   # With this `listen`, they connect to 127.0.0.1, which every pod has, also in an IPv6 cluster.
@@ -48,9 +48,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   type: ClusterIP
   selector:
@@ -68,9 +68,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -91,9 +91,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   # Members must reach each other before they can be ready.
   publishNotReadyAddresses: true
@@ -113,9 +113,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   # Members must reach each other before they can be ready.
   publishNotReadyAddresses: true
@@ -135,9 +135,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   # Members must reach each other before they can be ready.
   publishNotReadyAddresses: true
@@ -156,9 +156,9 @@ metadata:
   labels:
     app.kubernetes.io/name: leasekv
     app.kubernetes.io/instance: "leasekv"
-    app.kubernetes.io/version: "0.13.0"
+    app.kubernetes.io/version: "0.14.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: leasekv-0.13.0
+    helm.sh/chart: leasekv-0.14.0
 spec:
   serviceName: leasekv-members
   # Each replica needs its address in --members, and a Service of its own.
@@ -179,8 +179,8 @@ spec:
         app.kubernetes.io/instance: leasekv
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: leasekv
-        app.kubernetes.io/version: 0.13.0
-        helm.sh/chart: leasekv-0.13.0
+        app.kubernetes.io/version: 0.14.0
+        helm.sh/chart: leasekv-0.14.0
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -202,7 +202,7 @@ spec:
                     app.kubernetes.io/name: leasekv
       containers:
         - name: leasekv
-          image: "leasekv:0.13.0"
+          image: "leasekv:0.14.0"
           imagePullPolicy: IfNotPresent
           command:
             - leasekv-server
