@@ -116,7 +116,9 @@ impl Run {
         let freed_bytes = before.reply_bytes.saturating_sub(after.reply_bytes);
         let known =
             before.known_bytes().max(after.known_bytes() - after.client_bytes + peak_client_bytes + freed_bytes);
-        let entry_bytes = after.log_bytes.saturating_sub(before.log_bytes).min(ENTRY_BYTES);
+        // The log need not grow by a new entry, because it may drop an old one in the same phase.
+        let logged_bytes = before.member_bytes.saturating_sub(after.member_bytes).min(after.log_bytes);
+        let entry_bytes = after.log_bytes.saturating_sub(before.log_bytes).max(logged_bytes).min(ENTRY_BYTES);
         let moved_bytes = before.largest_bytes.max(after.largest_bytes).max(2 * entry_bytes);
         let passing = self.working_bytes + moved_bytes + 2 * sent_bytes;
         // The keys that a write invalidates are part of its working memory until `Output` has sent them.
