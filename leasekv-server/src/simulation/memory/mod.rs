@@ -10,6 +10,7 @@
 //!
 //! What passes through the member counts three times, because the budget leaves room for two copies. The peak may also have one
 //! request's working memory, one buffer that is being moved, and the replies that the phase has sent, which counted until then.
+//! While clients track keys, that working memory may last from `Step` until `Output` has sent the invalidations.
 //! In the end, an idle connection must count nothing, and closing it must free no more than the constant.
 //!
 //! | file | contents |
